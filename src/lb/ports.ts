@@ -74,8 +74,10 @@ export interface DesiredBackend {
 }
 
 /**
- * The VIP's interface on this host, the members' MACs on that link, and the members that have
- * reported none yet because their first agent is starting; or why relaying is impossible.
+ * What the relay needs to know for a frontend, or the reason why relaying is impossible. `link` is
+ * the VIP's interface on this host, and `macs` are the members' MACs on that link. `awaited` has
+ * the addresses of the members that have reported no such MAC yet, for example because their first
+ * agent is starting.
  */
 export type Relayable =
   | {
@@ -136,7 +138,7 @@ export interface BackendView {
   /** Clients may reject the certificate of this API server. */
   readonly badCertificate?: boolean;
   readonly certExpires?: string;
-  /** It fails etcd and is not down yet: new connections go to the other backends. */
+  /** It fails its etcd check but is not down yet. New connections go to the other backends. */
   readonly bypassed?: boolean;
   /** A backup that gets no new connections now. */
   readonly standby?: boolean;
@@ -187,7 +189,10 @@ export interface LbCounters {
   readonly frontends: readonly FrontendCounters[];
 }
 
-/** VIP:port → local port of a userspace proxy, done in the kernel before the socket look-up. */
+/**
+ * Makes the kernel deliver packets for a VIP and port to `toPort`, the local port of a userspace
+ * proxy. This happens before the kernel looks up a listening socket.
+ */
 export interface Redirect {
   readonly address: string;
   readonly port: number;
@@ -228,7 +233,10 @@ export interface ForwardPlan {
   readonly port: number;
   readonly protocol: Protocol;
   readonly scheduler: Scheduler;
-  /** None: connections are refused at once (TCP reset; ICMP port unreachable for UDP). */
+  /**
+   * The eligible backends. If there are none, connections are refused at once (with a TCP reset, or
+   * ICMP port unreachable for UDP).
+   */
   readonly backends: readonly ForwardBackend[];
   /**
    * All backends, including ineligible ones, because a draining backend's connections are still
@@ -236,8 +244,9 @@ export interface ForwardPlan {
    */
   readonly servers?: readonly Pick<ForwardBackend, 'name' | 'address' | 'port'>[];
   /**
-   * A client that a backend refuses gets no answer, so that its next SYN is balanced afresh. `ipvs`
-   * cannot do that, and `relay` needs it only for the clients on this host.
+   * If set, a client that a backend refuses gets no answer, so that it repeats its SYN, which is
+   * then balanced afresh. `ipvs` cannot do that, and `relay` needs it only for the clients on this
+   * host.
    */
   readonly retries?: boolean;
   /** For the kind `relay`. */
@@ -248,9 +257,14 @@ export interface ForwardPlan {
 
 /** Unreachable hosts, by address. */
 export interface AbsentHosts {
-  /** They are given no new connections where others can take them. */
+  /**
+   * The members that miss the leader's heartbeats. They get no new connections if other members can
+   * take them.
+   */
   readonly missed: ReadonlySet<string>;
-  /** Those of them that are considered dead, and whose connections are lost. */
+  /**
+   * The hosts in `missed` that have been silent for so long that their connections count as lost.
+   */
   readonly dead: ReadonlySet<string>;
 }
 
@@ -260,7 +274,10 @@ export interface RelayMember extends ForwardBackend {
   readonly fresh: boolean;
   /** May have established connections. */
   readonly alive: boolean;
-  /** May not return a packet, so it is tried last and delays no other member. */
+  /**
+   * The relay passes a packet from member to member until one has its connection. This member might
+   * not pass it on or back, so it is tried last, where it delays no other member.
+   */
   readonly isLast?: boolean;
   /** Has left the cluster or changed address, but keeps its established connections. */
   readonly hasLeft?: true;
@@ -270,14 +287,20 @@ export interface RelayMember extends ForwardBackend {
 export interface RelayPlan {
   /** The VIP's interface on this host. */
   readonly link: string;
-  /** Whether new client connections use the relay. Packets from members are always accepted. */
+  /**
+   * Whether this host hands new client connections to the relay. Even if not, it accepts the
+   * packets that other members relay to it.
+   */
   readonly leads: boolean;
   /** Whether this host's own server comes before all others. */
   readonly ownFirst: boolean;
   readonly members: readonly RelayMember[];
   /** The MACs of all potential holders on the VIP's link, with or without a backend. */
   readonly macs: readonly string[];
-  /** The MACs of removed members, which still return packets. */
+  /**
+   * The MACs of removed members, which still send back the packets whose connection they do not
+   * have.
+   */
   readonly formerMacs?: readonly string[];
 }
 
@@ -332,8 +355,7 @@ export interface Forwarder {
    */
   receive(address: string): Promise<number>;
   /**
-   * For the plans that were set last.
-   *
+   * The connection counts of the plans that were set last.
    * @param mayLagMs how late closed connections may be reported, if that is cheaper
    */
   counts(mayLagMs?: Millis): Promise<readonly ForwardCount[]>;
@@ -343,7 +365,10 @@ export interface Forwarder {
   clear(): Promise<void>;
   /** Another member's agent is unreachable. Returns whether {@link set} must be called again. */
   agentLost?(address: string): boolean;
-  /** At agent shutdown, removes the parts that need an agent. Absent if all of them do. */
+  /**
+   * Called at agent shutdown instead of `clear`. Removes only the parts that need a running agent.
+   * Absent if the whole data path needs one.
+   */
   retire?(): Promise<void>;
 }
 
@@ -357,7 +382,10 @@ export interface Path {
   readonly macs?: readonly string[];
 }
 
-/** Whether a host's relay program returns a packet of an unknown connection. Never rejects. */
+/**
+ * Whether the relay program on the host at `address` sends back a packet whose connection it does
+ * not have, as the relay requires. Never rejects.
+ */
 export type ReturnProbe = (
   address: string,
   path: Required<Pick<Path, 'vip' | 'port' | 'link'>>,

@@ -26,7 +26,10 @@ export function firstChoice<T extends { readonly name: string }>(
   return first.length > 0 ? first : choosable;
 }
 
-/** A kernel table has no fallback, so the plan contains only the first choice. */
+/**
+ * Narrows a plan to its preferred backends, if any of them is eligible. Unlike a proxy, a kernel
+ * path has no second choice to fall back to, so the other backends are left out.
+ */
 export function preferring(plan: ForwardPlan, preferred: readonly string[]): ForwardPlan {
   const backends = firstChoice(plan.backends, preferred);
   return backends.length === plan.backends.length ? plan : { ...plan, backends };

@@ -26,7 +26,10 @@ export function proxyHeader(version: ProxyProtocol, from: Endpoint, to: Endpoint
   return Buffer.concat([SIGNATURE, fixed, source, destination, ports]);
 }
 
-/** The header for a health check. Like HAProxy: its own addresses in v1, and LOCAL in v2. */
+/**
+ * The header for a health check. As in HAProxy, version 1 gives the addresses of the check's own
+ * connection, and version 2 uses the command LOCAL, which has no addresses.
+ */
 export function checkHeader(version: ProxyProtocol, from: Endpoint, to: Endpoint): Buffer {
   if (version === 'v1') return proxyHeader(version, from, to) ?? Buffer.from('PROXY UNKNOWN\r\n');
   return Buffer.concat([SIGNATURE, Uint8Array.of(Command.local, Transport.unspecified, 0, 0)]);

@@ -1,10 +1,13 @@
 /**
- * Ends idle connections above a backend's fair share, as far as this host carries them, and reports
- * the counts. The caller decides which backends have a surplus.
+ * Ends the idle connections that a backend has above its fair share, as far as they pass through
+ * this host, and reports the counts. The caller decides which backends have a surplus.
  */
 import type { FrontendView, IdleLimit } from './ports.ts';
 
-/** The limit per request, because all these clients reconnect at once. */
+/**
+ * One request ends at most this many connections per backend, because all those clients reconnect
+ * at once.
+ */
 const AT_ONCE = 100;
 
 export interface Shares {

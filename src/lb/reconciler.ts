@@ -65,7 +65,7 @@ export class Reconciler<T> {
     return true;
   }
 
-  /** Something may have been removed. */
+  /** Applies the desired state again, because another program may have removed part of it. */
   check(): void {
     if (this.#error === null) this.#go();
   }

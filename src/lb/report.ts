@@ -3,9 +3,10 @@ import type { ProxyCounters } from './tcp/messages.ts';
 import type { BackendReport, FrontendReport } from './worker/protocol.ts';
 
 /**
- * Takes the port and the verdicts from the first report, and sums the counts. Null without reports.
- *
- * @param reports of one frontend, with the lead worker's first
+ * Takes the port and the backends' health from the first report, and sums the counts. Null without
+ * reports.
+ * @param reports of one frontend. The first is that of the lead worker, which runs the health
+ *   checks.
  */
 export function mergedReport(reports: readonly FrontendReport[]): FrontendReport | null {
   const [first, ...others] = reports;

@@ -48,7 +48,9 @@ export function createPicker(scheduler: Scheduler, candidates: readonly Candidat
   return withCandidates({ scheduler, candidates: [], last: '', owed: NOTHING_OWED }, candidates);
 }
 
-/** The same rotation over other candidates. */
+/**
+ * Returns a picker with these candidates, which continues from the same position in the rotation.
+ */
 export function withCandidates(picker: Picker, candidates: readonly Candidate[]): Picker {
   const ordered = candidates.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   assert(

@@ -9,9 +9,9 @@ export class LbState {
   /** The active data path of each frontend. */
   paths: ReadonlyMap<string, ResolvedDataPath> = new Map();
   reports: ReadonlyMap<string, FrontendReport> = new Map();
-  /** The frontends whose redirect to the proxy is installed. */
+  /** The frontends whose clients the kernel now redirects to the proxy. */
   steered: ReadonlySet<string> = new Set();
-  /** This host's addresses, while a frontend prefers local backends. */
+  /** This host's addresses, without the VIPs. Empty unless a frontend has `prefer: local`. */
   home: HomeAddresses = new Set();
   #frontends: readonly DesiredFrontend[] = [];
   #byPort: ReadonlyMap<number, readonly DesiredFrontend[]> = new Map();

@@ -35,7 +35,10 @@ export class Tally {
     this.#backends.set(frontend, totals.set(backend, (totals.get(backend) ?? 0) + connections));
   }
 
-  /** The counters of a frontend: by the kernel, earlier workers and the present one's report. */
+  /**
+   * A frontend's total counters: those of the kernel and of exited workers, plus the present
+   * worker's `report`.
+   */
   counters(frontend: string, report: FrontendReport | undefined): ProxyCounters {
     const before = this.#frontends.get(frontend) ?? ZERO;
     const now = report?.counters ?? ZERO;
@@ -47,7 +50,10 @@ export class Tally {
     };
   }
 
-  /** Connections ever sent to a backend: by the kernel and earlier workers, and `now` since. */
+  /**
+   * All connections ever sent to a backend: those of the kernel and of exited workers, plus `now`,
+   * the present worker's count.
+   */
   connections(frontend: string, backend: string, now: number): number {
     return (this.#backends.get(frontend)?.get(backend) ?? 0) + now;
   }
@@ -56,7 +62,7 @@ export class Tally {
     return this.#frontends.has(frontend);
   }
 
-  /** Forgets what is no longer desired. */
+  /** Forgets the counts of all frontends and backends that are not in this list. */
   keepOnly(frontends: readonly { name: string; backends: readonly { name: string }[] }[]): void {
     if (this.#frontends.size === 0) return;
     const kept = new Map(frontends.map(({ name, backends }) => [name, backends]));

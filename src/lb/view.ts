@@ -29,7 +29,7 @@ export interface FrontendState {
   readonly preferred: readonly string[];
   readonly kernel: KernelPaths;
   readonly tally: Tally;
-  /** Why there is no report, and since when. */
+  /** Why the workers have sent no report on this frontend, and since when. */
   readonly absence: string;
   readonly absentSinceWallMs: number;
   readonly workerFailure: string | null;
@@ -103,7 +103,8 @@ function whyUnserved(state: FrontendState): string | null {
   if (isKernel(dataPath) && plan?.backends.length === 0) return REFUSED;
   // Without a worker, a kernel path continues with the last health results.
   if (report === undefined) return absence;
-  // A kernel path serves until the proxy has taken over.
+  // For the proxy, look at the backends rather than at whether it listens yet: the previous kernel
+  // path serves until the proxy has taken over.
   return isKernel(dataPath) || report.backends.some(isServing) ? null : REFUSED;
 }
 
@@ -111,7 +112,7 @@ export function isServing({ state, standby }: BackendView): boolean {
   return (state === 'up' || state === 'degraded') && standby !== true;
 }
 
-/** Names each field, because a rest pattern is many times slower. */
+/** Copies each field by name, because an object rest pattern (`...rest`) is many times slower. */
 function backendView(
   state: FrontendState,
   backend: DesiredBackend,

@@ -1,6 +1,7 @@
 /**
- * The standby thread. Its heap holds nothing that grows with the configuration, so neither the main
- * thread's work nor its garbage collection delays it.
+ * Entry point of the standby thread, which renews the lease when the agent's main thread is late.
+ * Its heap holds nothing that grows with the configuration, so neither the main thread's work nor
+ * its garbage collection delays it.
  */
 import { randomInt } from 'node:crypto';
 import { Socket } from 'node:net';

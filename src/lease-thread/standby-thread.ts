@@ -1,6 +1,7 @@
 /**
- * Runs the standby thread on a voter while the configuration is large, or while the leader expects
- * it to become large, and restarts it.
+ * Starts and restarts the standby thread, which renews the lease when the agent's main thread is
+ * too busy. The thread runs on a voter while the configuration is large, or while the leader
+ * expects it to become large.
  */
 
 import type { Socket } from 'node:net';
@@ -23,7 +24,10 @@ import type { Message } from '../raft/message.ts';
 import type { TlsMaterial } from '../rpc/tls/material.ts';
 import type { StandbyReport, StandbyStart, ToStandby } from './protocol.ts';
 
-/** Removing a large configuration is as much work as applying it. */
+/**
+ * The thread runs on for this long after the configuration has become small, because removing a
+ * large configuration is as much work as applying it.
+ */
 const LINGER_MS: Millis = 60_000;
 /** How long a large spec waits for the threads to start and connect. */
 const CONNECT_LIMIT_MS: Millis = 3_000;
@@ -54,7 +58,10 @@ export class StandbyThread {
   #running: Running | null = null;
   #votes = false;
   #isLarge = false;
-  /** As leader, it asks the others for their threads until then. */
+  /**
+   * Until this time, this member expects a large configuration. If it is the leader, its heartbeats
+   * ask the other voters to run their standby threads.
+   */
   #expectsLoadUntil: Millis = 0;
   #lingersUntil: Millis = 0;
   #endTimer: Timer | null = null;
@@ -138,7 +145,10 @@ export class StandbyThread {
     return this.#earlierRounds + (this.#running?.shared.rounds() ?? 0);
   }
 
-  /** Waits for the thread, because a process that exits while it loads a native module aborts. */
+  /**
+   * Ends the thread and waits for its exit, because the process would abort if it exited while the
+   * thread was loading a native module.
+   */
   async stop(): Promise<void> {
     this.#unwatch();
     this.#votes = false;
@@ -190,12 +200,16 @@ export class StandbyThread {
     running.connected = connected;
     const { state, selfId } = this.#deps.node.view();
     const needed = Math.floor(state.members.filter(votes).length / 2);
-    // Until a quorum is upgraded, there is no more to wait for.
+    // Voters of older versions have no standby thread. If too few are upgraded to form a quorum,
+    // wait only for those that are.
     const possible = standbyPeers(state.members, selfId).length;
     if (connected >= Math.min(needed, possible)) running.hasQuorum.resolve();
   }
 
-  /** The thread may be terminated with the lock, so its memory is not used after that. */
+  /**
+   * Stops using the memory that is shared with the thread. The thread may be terminated while it
+   * holds the lock in that memory, so the memory must not be used afterwards.
+   */
   #detach(): void {
     if (this.#running === null) return;
     this.#deps.node.setStandby(null);

@@ -1,6 +1,7 @@
 /**
- * One run of the link self-test, on the leader. Each step starts when all members have finished the
- * previous one, so a slow host delays the result and cannot change it.
+ * One exchange of the link self-test, in which the members send each other test packets to learn
+ * whether the network passes forwarded traffic. The leader directs it. Each step starts when all
+ * members have finished the previous one, so a slow host delays the result and cannot change it.
  */
 import {
   type LinkTestReply,
@@ -19,7 +20,10 @@ export interface Exchange {
   readonly subjects: readonly Subject[];
   /** The members that are up. */
   readonly members: readonly Pick<Member, 'id' | 'macs'>[];
-  /** Whether the SYN-ACK is sent, which matters only to a stateful firewall. */
+  /**
+   * Whether members also send the SYN-ACK of each test connection, which matters only to a stateful
+   * firewall.
+   */
   readonly withReplies: boolean;
   /** Null if the member refuses or does not reply. */
   readonly call: (id: NodeId, request: LinkTestRequest) => Promise<LinkTestReply | null>;
@@ -34,7 +38,7 @@ interface Group {
 const opening: readonly PacketKind[] = ['own', 'syn'];
 const closing: readonly PacketKind[] = ['ack', 'data', 'midstream', 'reset'];
 
-/** The paths of a member that misses a step are untested. */
+/** Runs one exchange. If a member misses a step, its paths get the result `untested`. */
 export async function runExchange(exchange: Exchange): Promise<readonly LinkPaths[]> {
   const { token, subjects, members, withReplies, call } = exchange;
   const step = async (
@@ -69,7 +73,7 @@ export async function runExchange(exchange: Exchange): Promise<readonly LinkPath
   });
 }
 
-/** Subjects that use the same interface on each host share one test. */
+/** Groups the VIPs to be tested. Those that use the same interface on each host share one test. */
 function groupByLink(
   { subjects, members }: Exchange,
   replies: ReadonlyMap<NodeId, LinkTestReply>,

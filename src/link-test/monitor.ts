@@ -1,6 +1,6 @@
 /**
- * The leader's side of the link self-test: schedules its rounds and commits the results. It has no
- * timer unless a feature forwards packets between members, and all of them can run the test.
+ * The leader's side of the link self-test: schedules its rounds and commits the results. It has a
+ * timer only if some feature forwards packets between members, and all members can run the test.
  */
 import { type Clock, type Millis, sleep, type Timer, within } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
@@ -18,12 +18,18 @@ import { CONFIRMATIONS, Round } from './round.ts';
 import { type Subject, subjectsOf } from './subjects.ts';
 
 const EVERY_MS: Millis = 20_000;
-/** Between the exchanges of a round, so that a short outage confirms nothing. */
+/**
+ * The pause between the exchanges of a round, so that a short outage cannot make several of them
+ * agree on a fault.
+ */
 const CONFIRM_AFTER_MS: Millis = 1_000;
 const MAX_EXCHANGES = 2 * CONFIRMATIONS;
-/** Changes come in bursts. Doubles while some path has not passed. */
+/**
+ * The delay of a round after a change, because changes come in bursts. While some path has not
+ * passed, the pause between rounds starts from this value and doubles.
+ */
 const FIRST_PAUSE_MS: Millis = 100;
-/** A new leader has more urgent work. */
+/** A new leader waits this long before it repeats the test, because it has more urgent work. */
 const AFTER_ELECTION_MS: Millis = 1_000;
 const STEP_TIMEOUT_MS: Millis = 3_000;
 
@@ -44,7 +50,10 @@ export class PathMonitor {
   #seen: { readonly term: Term; readonly state: ClusterState } | null = null;
   #timer: Timer | null = null;
   #isRunning = false;
-  /** Identifies what the last round began with. */
+  /**
+   * The VIPs and the members' MACs with which the last round began, as JSON. If they change, a new
+   * round is due.
+   */
   #tested = '';
   #dueAt: Millis = 0;
   #pauseMs: Millis = FIRST_PAUSE_MS;
@@ -145,7 +154,9 @@ export class PathMonitor {
         state.members.map(({ id }) => id),
       );
       const isOver = round.isSettled || count === MAX_EXCHANGES;
-      // The first record closes the untested paths, which an upgraded cluster may be using.
+      // Before any result is recorded, all paths count as open, and an upgraded cluster may be
+      // using them. The first record closes the untested ones, so it waits for the end of the
+      // round.
       if (isOver || state.paths !== undefined) await this.#commit(this.#seen.state, round.paths);
       if (isOver) return round.paths.every(hasPassed);
       await sleep(clock, CONFIRM_AFTER_MS);
@@ -163,7 +174,7 @@ export class PathMonitor {
     const [before, after] = [messagesOf(state.paths), messagesOf(links)];
     for (const reason of after.difference(before)) log.warn('network.path-failed', { reason });
     if (before.size > 0 && after.size === 0) log.info('network.paths-restored');
-    // A link that was only down may be back soon.
+    // The results have changed, so test again soon: a link that was only down may be back by then.
     this.#pauseMs = Math.min(this.#pauseMs, CONFIRM_AFTER_MS);
   }
 }

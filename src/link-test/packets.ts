@@ -27,7 +27,7 @@ export const packetKinds = ['own', 'syn', 'ack', 'data', 'midstream', 'reply', '
 
 export type PacketKind = (typeof packetKinds)[number];
 
-/** Two hosts of a link, by their positions. */
+/** This host and one peer, by their positions in `link.hosts`. */
 export interface Pair {
   readonly token: number;
   readonly family: IpFamily;
@@ -44,7 +44,10 @@ const HEADER_BYTES = { 4: 40, 6: 60 } as const;
 /** No packet but `data` is this long. */
 const LARGE_BYTES = 128;
 
-/** Null for `own` on a host without an address on the link. */
+/**
+ * The frame of this kind for the peer. Null for the kind `own` if this host has no address on the
+ * link.
+ */
 export function frameOf(kind: PacketKind, pair: Pair, ownAddress?: string): Buffer | null {
   const { family, link, selfAt, peerAt } = pair;
   const [self, peer] = [link.hosts[selfAt], link.hosts[peerAt]];
@@ -74,7 +77,10 @@ export function frameOf(kind: PacketKind, pair: Pair, ownAddress?: string): Buff
   }
 }
 
-/** Each path has its own even port, because a firewall may see several of them. */
+/**
+ * The SYN from one host to another. Each such path has its own even source port, because one
+ * firewall may see several paths. The next odd port is for `midstream`.
+ */
 function synOf({ token, family, link, linkAt }: Pair, fromAt: number, toAt: number): Segment {
   const sender = linkAt * MAX_LINK_HOSTS + fromAt;
   const path = (linkAt * MAX_LINK_HOSTS + toAt) * link.hosts.length + fromAt;
@@ -110,7 +116,10 @@ export interface Arrival {
   readonly bit: number;
 }
 
-/** Null for a frame that is not part of this exchange, or shows nothing. */
+/**
+ * Decodes a captured frame. Null if it is not part of this exchange, or is of a kind that `judge`
+ * does not use.
+ */
 export function arrivalOf(frame: Buffer, token: number): Arrival | null {
   const segment = decodePacket(frame.subarray(ETHERNET_BYTES));
   if (segment === null || segment === 'unreachable') return null;
@@ -144,6 +153,7 @@ export function judge(received: number, senderMtu: number, receiverMtu: number):
   const has = (kind: PacketKind): boolean => (received & bitOf(kind)) !== 0;
   if (!has('syn')) return has('own') ? 'source' : 'silent';
   if (!has('ack')) return has('midstream') ? 'stateful' : 'strict';
-  // A client negotiates its segment size with the receiver, but sends through the sender.
+  // A client negotiates its segment size with the receiver, but its segments pass through the
+  // sender. So the sender's MTU must be at least the receiver's.
   return has('data') && receiverMtu <= senderMtu ? 'passed' : 'mtu';
 }

@@ -22,7 +22,9 @@ interface Streak {
 
 export class Round {
   #paths: readonly LinkPaths[];
-  /** By path. */
+  /**
+   * For each path whose result differs from the record, how many exchanges in a row have had it.
+   */
   #streaks = new Map<string, Streak>();
   readonly #decided = new Set<string>();
 
@@ -39,7 +41,11 @@ export class Round {
     return this.#streaks.size === 0;
   }
 
-  /** @param memberIds all members. One that a pool no longer selects may still have connections. */
+  /**
+   * Takes in the results of one exchange.
+   * @param memberIds all members. A member that a pool no longer selects keeps its recorded
+   *   results, because it may still have connections.
+   */
   add(measured: readonly LinkPaths[], memberIds: readonly NodeId[]): void {
     const [before, streaks] = [this.#paths, this.#streaks];
     this.#streaks = new Map();
@@ -52,7 +58,8 @@ export class Round {
         if (result === 'untested' || this.#decided.has(path)) return recorded;
         const streak = streaks.get(path);
         const length = streak?.result === result ? streak.length + 1 : 1;
-        // A link that has just come up, or back, is not a filter that comes and goes.
+        // A pass on a path that was untested or `silent` counts at once. The link has then just
+        // come up, which is no sign of a filter that drops packets only some of the time.
         const isUp = result === 'passed' && (recorded === 'untested' || recorded === 'silent');
         if (result === recorded || isUp || length >= CONFIRMATIONS) {
           this.#decided.add(path);

@@ -7,13 +7,13 @@ import type { ClusterState } from '../cluster/state/state.ts';
 import { poolMembers } from '../cluster/status/link-test.ts';
 import type { NodeId } from '../raft/types.ts';
 
-/** Stands for all VIPs of its pool and IP family. */
+/** A VIP to test. A Service VIP stands for all VIPs of its pool and IP family. */
 export interface Subject extends TestedVip {
   readonly port: number;
   readonly members: readonly NodeId[];
 }
 
-/** As many as the relay has frontends. */
+/** The same as the relay's limit on frontends. */
 const MAX_RELAYED_VIPS = 256;
 
 export function subjectsOf(state: ClusterState): readonly Subject[] {

@@ -21,13 +21,22 @@ import type { LinkTestHost, LinkTestSocket } from '../linux/packets/link-test-so
 import type { Link } from '../vip/ports.ts';
 import { arrivalOf, frameOf, judge, packetKinds } from './packets.ts';
 
-/** Ends an exchange that the leader has abandoned. */
+/** After this time, a member closes its socket even if the leader has not finished the exchange. */
 const SESSION_MS: Millis = 20_000;
-/** Without an exchange for this long, no feature needs the test. */
+/**
+ * After this long without an exchange, evidently no feature needs the test, and what was set up on
+ * the host for it is released.
+ */
 const IDLE_MS: Millis = 120_000;
-/** For packets that the request for the report has overtaken, as behind a queue on their link. */
+/**
+ * The leader's request for the report may overtake test packets, for example if they are queued on
+ * their link. While packets are missing, the report waits for each of these pauses in turn.
+ */
 const LATE_PAUSES_MS: readonly Millis[] = [30, 120, 350];
-/** Makes the loss of a packet rare enough for a few repetitions to rule it out. */
+/**
+ * Each packet is sent this often. That makes its loss rare enough for a few repeated exchanges to
+ * rule loss out.
+ */
 const COPIES = 2;
 /** Bounds the work that a flood of packets can cause. */
 const MAX_READS = 64;
@@ -106,7 +115,11 @@ export class Tester implements LinkTestOperations {
     });
   }
 
-  /** A member whose state lags must drop out, or its silence would count against the network. */
+  /**
+   * Refuses a request that names a host which this member does not know, as when its state lags
+   * behind the leader's. The member thereby drops out of the exchange. If it only skipped that
+   * host, its silence would count against the network.
+   */
   #checkHosts(links: readonly TestedLink[]): void {
     const macs = new Map(this.#deps.members().map(({ id, macs }) => [id, macs]));
     for (const { hosts, port } of links) {
@@ -155,7 +168,8 @@ export class Tester implements LinkTestOperations {
         for (const frame of frames) {
           const { linkAt = -1, fromAt = 0, toMac, bit = 0 } = arrivalOf(frame, token) ?? {};
           const [link, bits] = [links[linkAt], received[linkAt]];
-          // A switch floods the frames for a MAC that it has not learned.
+          // Ignore frames for other hosts. They arrive here because a switch floods the frames for
+          // a MAC that it has not learned.
           if (link === undefined || toMac !== places[link.vip]?.mac) continue;
           if (bits?.[fromAt] !== undefined) bits[fromAt] |= bit;
         }
@@ -180,7 +194,10 @@ export class Tester implements LinkTestOperations {
     return received.flat();
   }
 
-  /** The socket may be closed meanwhile, and its descriptor reused. */
+  /**
+   * Waits, and throws if the session has ended meanwhile, because its socket is then closed and the
+   * descriptor may have been reused.
+   */
   async #pause(session: Session, delayMs: Millis): Promise<void> {
     await sleep(this.#deps.clock, delayMs);
     if (this.#session !== session) throw refusal('the exchange has ended');

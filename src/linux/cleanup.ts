@@ -1,7 +1,7 @@
 /**
  * Removes all of Holdfast's kernel objects, whichever agent created them and however it exited. It
- * finds them by their marks in the kernel, and TCX programs also by their recorded ids. It needs no
- * configuration. It must not be used while an agent runs.
+ * recognizes them by the names and labels that they have in the kernel, and TCX programs also by
+ * their recorded ids. It needs no configuration. It must not be used while an agent runs.
  */
 
 import { existsSync, rmSync } from 'node:fs';
@@ -35,7 +35,10 @@ import { soleRecord } from './responder/sole-record.ts';
 export interface SweepOptions {
   /** Keeps the fences, because they alone block a VIP that another program has configured here. */
   readonly fencesStay?: boolean;
-  /** Service VIPs that no other member can hold. If there are any, the responder stays. */
+  /**
+   * Service VIPs that no other member can hold. If there are any, the responder, which answers ARP
+   * and NDP for Service VIPs in the kernel, stays in place.
+   */
   readonly kept?: readonly string[];
 }
 
@@ -59,9 +62,9 @@ export interface Swept {
   readonly removed: readonly string[];
   /** The host settings that were restored, such as `net.ipv4.ip_forward=0`. */
   readonly restored?: readonly string[];
-  /** Those that could not be restored. */
+  /** The host settings that could not be restored. */
   readonly failed?: readonly string[];
-  /** Those that stay, because other programs rely on them. */
+  /** The host settings that were not restored, because other programs rely on them. */
   readonly inUse?: readonly string[];
   /** VIPs that another program configured on this host, and that remain fenced. */
   readonly mute?: readonly string[];
@@ -83,8 +86,9 @@ export function sweepAfterAgent(dataDir: string): Swept {
 }
 
 /**
- * Removes what a killed agent has left, and the starting one might never replace. Without nft, that
- * includes the load balancer's tables, which would take the clients of its proxy.
+ * Runs when an agent starts. Removes what a killed agent has left, and the starting one might never
+ * replace. If nft does not work, that includes the load balancer's tables, which would otherwise
+ * divert clients from the proxy that the new agent falls back to.
  */
 export function sweepBeforeAgent(): void {
   removeAvoidance();
@@ -97,7 +101,10 @@ export function sweepBeforeAgent(): void {
   unless([Errno.EPERM], sweepRelay);
 }
 
-/** Removes the Service VIPs that an agent has left for its successor, if there will be none. */
+/**
+ * An agent that stops leaves some Service VIPs up for the next agent on this host. This removes
+ * them if `isLast` says that no agent will follow.
+ */
 export async function sweepAfterLastAgent(
   dataDir: string,
   isLast: () => Promise<boolean>,
@@ -112,7 +119,8 @@ export function sweepHost(places: {
   readonly dataDir?: string;
 }): Swept {
   if (places.dataDir !== undefined) loadProgramIds(places.dataDir);
-  // Another member may hold the VIP, and this host is about to lose its fence.
+  // Remove the VIPs that another program has configured here. Another member may hold them, and
+  // this host is about to lose the fence that blocks them.
   const unmanaged =
     places.dataDir === undefined ? [] : sweepUnmanaged(notedUnmanaged(places.dataDir));
   const removed = [...unmanaged, ...sweep(), ...sweepRelay(), ...removeGateways(), ...sweepIdle()];
@@ -123,14 +131,20 @@ export function sweepHost(places: {
   return { removed: [...removed, cache], ...settings };
 }
 
-/** Not part of the cleanup after an agent: the local backend's connections work without one. */
+/**
+ * Removes the relay. The cleanup after an agent's exit does not do this, because relayed
+ * connections to the local backend keep working without an agent.
+ */
 function sweepRelay(): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   // The program goes last, because it blocks clients that mistake this host for the holder.
   return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
 }
 
-/** Removes only our VIPs, including other copies of the same addresses. */
+/**
+ * Removes the VIPs that an agent has added, and any other copy of the same addresses, but nothing
+ * else.
+ */
 function sweepVips(): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   return sweepAddresses(socket);

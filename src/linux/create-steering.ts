@@ -8,10 +8,16 @@ import { createNftSteering } from './nftables/steering.ts';
 
 export interface ChosenSteering {
   readonly steering: Steering;
-  /** The map in which proxies register their listeners; null if they are found by port. */
+  /**
+   * The eBPF map in which proxies register their listeners. Null if nftables redirects the clients,
+   * which needs only the port.
+   */
   readonly listeners: Fd | null;
   readonly reason: string;
-  /** What the host does not support, or another program has removed. */
+  /**
+   * What is missing, because the host does not support eBPF steering or another program has
+   * detached it; otherwise null.
+   */
   readonly gap: () => Gap | null;
 }
 

@@ -30,7 +30,10 @@ export interface HttpProxyDeps {
   readonly log: Logger;
   readonly options: HttpOptions;
   readonly readFile: (path: string) => Promise<string>;
-  /** For the certificate: a listener without one cannot be opened. */
+  /**
+   * Reads a file synchronously. The certificate is read this way, because the listener cannot be
+   * opened without it.
+   */
   readonly readFileNow: (path: string) => string;
   /** The client limit of this proxy. Further clients are rejected. */
   readonly maxClients: number;
@@ -44,7 +47,10 @@ const CERTIFICATE_REREAD_MS: Millis = 10_000;
 const GREETING_MS: Millis = 10_000;
 const BACKLOG = 4_096;
 
-/** The target is a placeholder: the client's agent connects to the selected backend. */
+/**
+ * The options of http-proxy-3. The target is a placeholder, because each client's `http.Agent`
+ * (client.ts) connects to the selected backend itself.
+ */
 const ONWARD: ServerOptions = {
   target: { protocol: 'http:', host: 'backend', port: 80 },
   prependPath: false,
@@ -96,7 +102,8 @@ export class HttpProxy implements FrontendProxy {
     });
     this.#onward.on('proxyReq', (onward, request) => void this.#requests.set(request, onward));
     this.#onward.on('proxyRes', (answer, request) => {
-      // The client must see that a truncated response is truncated.
+      // If the backend's response breaks off, the client's connection is destroyed, so that the
+      // client does not take the response for complete.
       answer.once('close', () => {
         if (!answer.complete) request.socket.destroy();
       });

@@ -2,8 +2,9 @@
 import type { Socket } from 'node:net';
 
 /**
- * Node cannot reset a socket during its shutdown: it reports it as closed, but leaks the
- * connection, and the process can no longer exit.
+ * A socket that is in the middle of its shutdown is only destroyed. If Node were asked to reset it,
+ * Node would report the socket as closed but leak the connection, and the process could no longer
+ * exit.
  */
 export function reset(socket: Socket): void {
   if (socket.writableEnded && !socket.writableFinished) socket.destroy();

@@ -39,7 +39,7 @@ export class NoBackendError extends Error {
   }
 }
 
-/** The TLS handshake timeout, after which a backend becomes suspect. */
+/** A backend whose TLS handshake takes longer becomes suspect, so that clients try it last. */
 const HANDSHAKE_MS: Millis = 5_000;
 /** The idle time before TCP keepalive probes start. `tune` sets the other parameters. */
 const KEEP_ALIVE_MS: Millis = 20_000;
@@ -152,7 +152,8 @@ export class Upstreams {
     });
     const failure = await this.#settled(encrypted, 'secureConnect', HANDSHAKE_MS);
     if (failure === null) return { socket: encrypted };
-    // It accepts connections, so leave the verdict on its certificate to the health checks.
+    // The backend does accept connections, so the failure is reported as a timeout, which only
+    // makes clients try it last. Judging its certificate is left to the health checks.
     return { failure: { kind: 'timeout', reason: `TLS: ${failure.reason}` } };
   }
 

@@ -1,4 +1,7 @@
-/** Keeps the source allow-lists in the kernel, and closes kernel data paths while they are not. */
+/**
+ * Keeps the frontends' lists of allowed sources installed in the kernel. While that fails, the
+ * kernel data paths of frontends with such a list refuse all clients.
+ */
 import type { Clock } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -45,12 +48,15 @@ export class Access {
     this.#reconciler.want(this.#lists);
   }
 
-  /** The filter may have been removed. */
+  /** Installs the filter again, because another program may have removed it. */
   check(): void {
     if (this.#lists.length > 0) this.#reconciler.check();
   }
 
-  /** Installs the filter before `plans`. If that fails, those that need it refuse all clients. */
+  /**
+   * Installs the filter, and returns the plans that may be installed after it. If installing the
+   * filter fails, each plan with `allowedSources` is changed to refuse all clients.
+   */
   async guard(plans: readonly ForwardPlan[]): Promise<readonly ForwardPlan[]> {
     try {
       await this.#filter(this.#lists);

@@ -18,7 +18,10 @@ export function pathsToTest(
   return canRelay ? ['relay', ...rest] : rest;
 }
 
-/** A backend that is down for no reason of its own may only have been behind a closed firewall. */
+/**
+ * Whether a backend may be able to serve clients. One that is down without a sign of a fault of its
+ * own, such as a refusal or a failing check, may only have been cut off by a firewall.
+ */
 function mayServe({ state, refuses, failingChecks, resetting }: BackendView): boolean {
   if (state !== 'down') return state !== 'draining';
   return refuses !== true && resetting !== true && failingChecks === undefined;

@@ -1,17 +1,22 @@
 /**
  * Tracks members that have left a frontend or changed address. Their backends keep serving
- * established connections, so for a while the relay tries them when no other member has a
- * connection.
+ * established connections. So for a while, the relay offers them the packets whose connection no
+ * other member has.
  *
- * They have no health checks or heartbeats, so they are probed here. One that no longer returns
- * packets would prevent every reset, including those for other members' connections.
+ * Departed members have no health checks or heartbeats, so they are probed here. A member that does
+ * not have a packet's connection must send the packet back, so that the client can be reset. A
+ * departed member that no longer does so would prevent every reset, including those for other
+ * members' connections.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { Silence } from '../../base/silence.ts';
 import { endpoint, MEMBERS_MAX } from '../data-path.ts';
 import type { ForwardPlan, RelayMember, RelayPlan, ReturnProbe } from '../ports.ts';
 
-/** Long enough for requests to finish. A removed control-plane node cannot serve properly. */
+/**
+ * How long a departed member is still tried. That is long enough for requests to finish, and a
+ * removed control-plane node cannot serve properly anyway.
+ */
 const KEEP_MS: Millis = 300_000;
 /** How often a removed member is probed while it may still have relayed connections. */
 const PROBE_EVERY_MS: Millis = 500;
@@ -119,7 +124,10 @@ export class Departed {
   }
 }
 
-/** One that is gone stays listed, because it may be the former address of this host's backend. */
+/**
+ * The departed member as the plan lists it. One that has stopped answering probes is no longer
+ * tried, but stays listed, because its address may be the former address of this host's backend.
+ */
 function memberOf({ member, silence }: Departure): RelayMember {
   const departed = { ...member, weight: 0, fresh: false, hasLeft: true } as const;
   return silence.isGone() ? { ...departed, alive: false, isLast: true } : departed;

@@ -24,9 +24,12 @@ export interface KernelDirectorDeps {
 
 export class KernelDirector {
   readonly #deps: KernelDirectorDeps;
-  /** Each frontend's eligible backends, before preference. They outlive a worker that dies. */
+  /**
+   * Each frontend's plan with all its eligible backends, before `prefer: local` narrows them. The
+   * plans are kept when the worker that runs the health checks dies.
+   */
   readonly #plans = new Map<string, ForwardPlan>();
-  /** The VIPs that have ever been desired. */
+  /** The VIPs that any frontend has had since this process started. */
   readonly #known = new Set<string>();
   /** By VIP, the ports that have had a relay plan. The relay still serves their connections. */
   readonly #relayedPorts = new Map<string, Set<number>>();
@@ -53,20 +56,26 @@ export class KernelDirector {
     this.#deps.relay.keepOnly(names);
   }
 
-  /** The conntrack entries of a VIP that is new to this process were left by a killed one. */
+  /**
+   * Ends the connections of each VIP that this process sees for the first time. If such a VIP has
+   * conntrack entries, they were left by an agent that was killed.
+   */
   *flushStale(): Work {
     for (const { address } of this.#deps.state.frontends) {
       if (this.#known.has(address)) continue;
       this.#known.add(address);
-      // It may not be known yet whether members relay, but relayed connections must survive.
+      // Relayed connections must survive. It may not be known yet whether members can relay, so for
+      // a VIP that the previous agent relayed, every frontend that asks for the relay counts as
+      // relayed.
       this.release(address, this.#deps.formerlyRelayed?.has(address) ? asksToRelay : undefined);
       yield;
     }
   }
 
   /**
-   * Ends a VIP's connections, except relayed ones. Those are served by members, including this one,
-   * whose backend would reply from its own address without the conntrack entry.
+   * Ends a VIP's connections, except relayed ones, which the members go on serving. This host may
+   * be one of those members, and its backend needs the conntrack entry: without it, the backend
+   * would reply from its own address.
    */
   release(
     address: string,
@@ -83,7 +92,9 @@ export class KernelDirector {
     const candidates = yield* mapping(state.frontends, (frontend) => {
       const { name } = frontend;
       const awaited = awaitedIn(frontend);
-      // A new member may have the address of a host that passed an earlier test.
+      // `awaited` lists the members that cannot relay yet, such as one that has just joined. A new
+      // member may have the address of a former host that passed the self-test, so forget that
+      // result.
       for (const each of frontend.backends) {
         if (awaited.includes(each.address)) kernel.forget(name, each);
       }
@@ -135,7 +146,10 @@ export class KernelDirector {
     yield* mapping(active, ([kind, plan]) => this.#severVanished(kind, plan));
   }
 
-  /** The frontend's kernel path, or the one from which the proxy has not taken over yet. */
+  /**
+   * The kernel data path that the frontend needs, or null. If the frontend is changing to the
+   * proxy, its previous kernel path stays until the proxy has taken over.
+   */
   #kindOf(name: string): Forwarder['kind'] | null {
     const { state, kernel } = this.#deps;
     const path = state.pathOf(name);
@@ -144,7 +158,11 @@ export class KernelDirector {
     return state.isProxied(name) ? null : kernel.installed(name);
   }
 
-  /** Each member knows whether it can serve, so all are eligible until the first health checks. */
+  /**
+   * The previous plan, which decides for the backends that have no health result yet. A relayed
+   * frontend starts with all backends eligible, because each member itself knows whether it can
+   * serve.
+   */
   #planBefore(frontend: DesiredFrontend): ForwardPlan | undefined {
     const before = this.#plans.get(frontend.name);
     return before ?? (mayRelay(frontend, this.#deps.kernel) ? planOfAll(frontend) : undefined);

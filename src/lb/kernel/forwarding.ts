@@ -33,7 +33,10 @@ export interface ForwardingDeps {
 /** Counting runs at most this often, and takes at most 1% of the time. */
 const COUNT_EVERY_MS: Millis = 2_000;
 const COUNT_SHARE = 100;
-/** The tolerated delay in noticing closed connections, which can cost the kernel 10 ms. */
+/**
+ * The periodic count may notice closed connections this late, because looking for them can cost the
+ * kernel 10 ms.
+ */
 const ENDS_LATE_MS: Millis = 10_000;
 const RECEIVE_BATCH = 32;
 
@@ -45,20 +48,26 @@ export class Forwarding {
   #isLarge = false;
   /** The frontends of the plans that were set last. */
   #installed: ReadonlySet<string> = new Set();
-  /** Those of them whose plan has a backend. */
+  /** The frontends in `#installed` whose plan has a backend. */
   #serving: ReadonlySet<string> = new Set();
   /** The last reading, by frontend and backend. */
   #counts: ReadonlyMap<string, ReadonlyMap<string, ForwardCount>> = new Map();
-  /** The last total of each backend, also of those that have left: their counters may stay. */
+  /**
+   * The last connection total of each backend. It is kept when a backend leaves the plan, because
+   * the kernel's counter for it may stay too.
+   */
   readonly #totals = new Map<string, number>();
   #counting: Timer | null = null;
   #lastCountMs: Millis = 0;
   /** Serializes counts, so that an old reading cannot replace a newer one. */
   #counted: Promise<void> = Promise.resolve();
-  /** Large specs: the count that simultaneous {@link resetBackend} calls share, and their queue. */
+  /**
+   * With a large spec, simultaneous {@link resetBackend} calls share one count of connections (this
+   * field), and then take turns (the next field).
+   */
   #sharedCount: Promise<void> | null = null;
   #resetTurn: Promise<void> = Promise.resolve();
-  /** VIPs that wait for the update in progress. */
+  /** The VIPs for which {@link receive} was called, and which wait for the update in progress. */
   readonly #arrived = new Set<string>();
   #receiving: Promise<void> = Promise.resolve();
   #stopped = false;
@@ -114,7 +123,7 @@ export class Forwarding {
     return this.#serving.has(frontend);
   }
 
-  /** Our rules may have been removed. */
+  /** Installs the plans again, because another program may have removed the rules. */
   check(): void {
     if (this.#plans.length > 0 || this.#deps.nftFault?.()) this.#reconciler.check();
   }
@@ -146,7 +155,10 @@ export class Forwarding {
     return this.#counted;
   }
 
-  /** Ends the connections to a backend, once no plan that still has it can make new ones. */
+  /**
+   * Ends the connections to a backend. It first waits for the update in progress, because until
+   * that ends, an older plan could still send new connections to the backend.
+   */
   async resetBackend(frontend: ForwardPlan, backend: ForwardBackend): Promise<void> {
     await this.#reconciler.settled();
     if (this.#isLarge && !(await this.#awaitSeverTurn(frontend.name, backend.name))) return;
@@ -156,8 +168,9 @@ export class Forwarding {
   }
 
   /**
-   * One server may fail in a thousand frontends, and each would scan the conntrack table. False if
-   * the backend has no connections, or has recovered while it waited.
+   * Waits for this backend's turn to have its connections ended. One server may fail in a thousand
+   * frontends, and each of them would scan the conntrack table at once. Resolves with false if the
+   * backend has no connections, or has recovered during the wait.
    */
   async #awaitSeverTurn(frontend: string, backend: string): Promise<boolean> {
     const pause = (): Promise<void> => sleep(this.#deps.clock, REST_MS);
@@ -188,12 +201,15 @@ export class Forwarding {
     return connections;
   }
 
-  /** Ends the connections of a VIP that has left. */
+  /** Ends the connections of a VIP that has left this host, except those to the `relayed` ports. */
   async release(address: string, relayed: ReadonlySet<number>): Promise<void> {
     await this.#end({ vip: address }, () => this.#deps.forwarder.release(address, relayed));
   }
 
-  /** Clears stale client state after a VIP, or a data path for it, has arrived. */
+  /**
+   * Call when a VIP, or a data path for it, has arrived on this host. Deletes what the kernel
+   * remembers of packets that clients sent here earlier, which would misdirect their next packets.
+   */
   async receive(address: string): Promise<void> {
     const isFirst = this.#arrived.size === 0;
     this.#arrived.add(address);
@@ -201,7 +217,10 @@ export class Forwarding {
     await this.#receiving;
   }
 
-  /** In batches: a thousand VIPs may have waited for the same update. */
+  /**
+   * Handles the VIPs in `#arrived` in batches, because a thousand may have waited for the same
+   * update.
+   */
   async #receiveAll(): Promise<void> {
     const { clock, forwarder } = this.#deps;
     await this.#reconciler.settled();
@@ -285,7 +304,8 @@ export class Forwarding {
     await this.recount(ENDS_LATE_MS);
     if (this.#stopped) return;
     this.#counting = null;
-    // A single slow count has only waited, as on a host that is starting.
+    // The pause follows the shorter of the last two counts. A single slow count has probably only
+    // waited for a CPU, as on a host that is starting.
     const tookMs = clock.now() - began;
     const nextMs = Math.max(COUNT_EVERY_MS, Math.min(tookMs, this.#lastCountMs) * COUNT_SHARE);
     this.#lastCountMs = tookMs;

@@ -2,10 +2,11 @@
  * Watches the handshakes of real clients on the relay, for faults that no self-test can see, such
  * as a member without a route to some client.
  *
- * The counters only say when to look closer. A stall (stalls.ts) becomes a verdict if it persists
- * between two successful direct connections to the backend, so an overloaded or dead backend is not
- * blamed on the data path. Only real clients can show that the fault is fixed, and each attempt may
- * fail some of them, so `auto` retries the relay rarely.
+ * The counters of started and completed handshakes only say when to look at individual clients. A
+ * stall is a client whose SYNs one backend leaves unanswered (stalls.ts). It leads to a verdict
+ * against the relay only if it persists between two successful direct connections to that backend,
+ * so an overloaded or dead backend is not blamed on the data path. Only real clients can show that
+ * the fault is fixed, and each attempt may fail some of them, so `auto` retries the relay rarely.
  */
 
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
@@ -29,22 +30,31 @@ export interface HandshakeMonitorDeps {
 
 export interface Verdict {
   readonly reason: string;
-  /** False: the frontend stays on the relay, and status reports the reason. */
+  /**
+   * Whether the frontend leaves the relay for another data path. If not, `status` only reports the
+   * reason.
+   */
   readonly fallsBack: boolean;
 }
 
 const POLL_MS: Millis = 2_000;
-/** How long after an incomplete handshake the details are read: covers its retransmissions. */
+/**
+ * After the counters have shown an incomplete handshake, the details per client are read for this
+ * long, which covers the retransmissions of its SYN.
+ */
 const INSPECT_FOR_MS: Millis = 20_000;
 const FIRST_HOLD_MS: Millis = 3_600_000;
 const MAX_HOLD_MS: Millis = 24 * FIRST_HOLD_MS;
-/** A warning outlasts its newest evidence by this long, unless the client is answered. */
+/**
+ * A verdict that does not fall back ends this long after the client's newest unanswered SYN, or
+ * sooner if the client gets an answer.
+ */
 const WARN_FOR_MS: Millis = 600_000;
 const NONE: Handshakes = { started: 0, completed: 0 };
 
 interface Watched {
   candidate: Candidate;
-  /** By backend address. */
+  /** Since when each backend has been eligible, by its address. */
   healthySince: ReadonlyMap<string, Millis>;
   counts: ReadonlyMap<string, Handshakes>;
   inspectUntil: Millis;
@@ -70,7 +80,9 @@ export class HandshakeMonitor {
     return this.#watched.get(frontend)?.verdict ?? null;
   }
 
-  /** As of the last poll; null if the frontend cannot use the relay. */
+  /**
+   * A backend's handshake counts as of the last poll; null if the frontend cannot use the relay.
+   */
   counts(frontend: string, backendAddress: string): Handshakes | null {
     const watched = this.#watched.get(frontend);
     return watched === undefined ? null : (watched.counts.get(backendAddress) ?? NONE);
@@ -117,7 +129,8 @@ export class HandshakeMonitor {
         this.#count(watched);
       });
       await inSlices(clock, counting);
-      // One frontend per poll: under a flood, the details are thousands of entries.
+      // Only one frontend is inspected per poll, because under a SYN flood its details have
+      // thousands of entries.
       const [due] = all
         .filter((each) => (each.verdict ? !each.verdict.fallsBack : now < each.inspectUntil))
         .sort((a, b) => a.inspectedAt - b.inspectedAt);

@@ -1,15 +1,19 @@
 /**
- * Computes the order in which the relay tries members, for each slot: the first by weight, the rest
- * pseudorandomly. Every host computes the same orders, and a membership change alters the first
- * member of few slots. Pure.
+ * Computes the order in which the relay tries members. Each connection falls into one of a fixed
+ * number of slots, and each slot has its own order: the first member is chosen by weight, and the
+ * rest pseudorandomly. Every host computes the same orders, and a membership change alters the
+ * first member of only a few slots. Pure.
  */
 import { hashOf, scoreOf } from '../../base/rendezvous.ts';
 
-/** Odd, so that it visits every slot. */
+/**
+ * The step by which the slots are visited. The number of slots is a power of two, so an odd step
+ * visits every slot.
+ */
 const STRIDE = 619;
 
 export interface OrderedMember {
-  /** The same on every host, and for as long as the member serves. */
+  /** Identifies the member. It is the same on every host, and for as long as the member serves. */
   readonly key: string;
   /** Its relative share of the slots. */
   readonly weight: number;
@@ -41,7 +45,8 @@ export function ordersOf(
       orders[slot]?.push(first);
       groups.get(first)?.push(slot);
     }
-    // An unavailable member's slots are spread evenly over the others.
+    // Among the slots in which one member comes first, the next position is shared out in the same
+    // way. So if that member is unavailable, its slots are spread evenly over the others.
     for (const [first, theirs] of groups) {
       share(
         theirs,
@@ -49,7 +54,8 @@ export function ordersOf(
       );
     }
   };
-  // The last slots get the leftover quota, so they must not all be adjacent.
+  // The slots that are assigned last go to whichever member has quota left. The slots are therefore
+  // visited in a scattered order, so that those last ones are not all adjacent.
   const scattered = Array.from({ length: slots }, (_, turn) => (turn * STRIDE) % slots);
   share(scattered, [...members.keys()]);
   const isLast = (at: number): boolean => members[at]?.isLast === true;

@@ -29,7 +29,10 @@ export interface KernelDeps {
   readonly selfTest: SelfTest;
   /** Why the program nft, which all kernel paths need, does not work now; or null. */
   readonly nftFault?: () => string | null;
-  /** Without it, kernel paths refuse all clients of a frontend that has an allow-list. */
+  /**
+   * Installs the frontends' lists of allowed sources. If it is absent, kernel paths refuse all
+   * clients of a frontend that has such a list.
+   */
   readonly sourceFilter?: SourceFilter;
   /** The relay's self-test and live counters; absent without a relay. */
   readonly relaySelfTest?: SelfTest<Declined> & { readonly returnsPackets: ReturnProbe };
@@ -60,7 +63,10 @@ const success = (names: string): string => `self-test answered by ${names}`;
 const UNTRIED: Trust = { works: false, reason: 'the relay is not available on this host' };
 const LINK_UNTESTED: Trust = { works: false, reason: 'the link self-test has not passed yet' };
 
-/** Kernel support rarely changes, and checking it may spawn a process. */
+/**
+ * How long the answer of `unavailable` is cached. Kernel support rarely changes, and checking it
+ * may spawn a process.
+ */
 const ASK_AGAIN_MS: Millis = 30_000;
 
 export class KernelPaths implements HostPaths {
@@ -86,8 +92,9 @@ export class KernelPaths implements HostPaths {
       const common = { clock, random, log, onChange, onCount, onLed, onRetried, nftFault };
       const forwarding = new Forwarding({ ...common, forwarder, access: this.access });
       this.#forwardings.set(forwarder.kind, forwarding);
-      // Checked before the lease depends on this thread. The relay's check allocates its maps, so
-      // it waits for a frontend that could use them.
+      // Check the kernel's support now, because that may block this thread, which later has to
+      // renew the lease. The relay is left out: its check allocates its eBPF maps, so it waits for
+      // a frontend that could use them.
       if (forwarder.kind !== 'relay') this.unavailable(forwarder.kind);
     }
     const { selfTest, relaySelfTest, handshakes, connects, listens } = deps;
@@ -103,7 +110,8 @@ export class KernelPaths implements HostPaths {
         : new HandshakeMonitor({
             ...common,
             source: handshakes,
-            // On the other paths, all replies leave through this host.
+            // On the other data paths, all replies leave through this host. So a fallback helps
+            // only if the backend is on another host, and this host has a route to the client.
             fallbackHelps: ({ client, member }) =>
               selfTest.isRemote(member) && selfTest.hasRoute?.(client) !== false,
           });
@@ -152,7 +160,10 @@ export class KernelPaths implements HostPaths {
     return trust.works && awaitsLinkTest(frontend) ? LINK_UNTESTED : trust;
   }
 
-  /** Whether `auto` will know in a moment if it may trust this path with this frontend. */
+  /**
+   * Whether the first self-test of this path for this frontend is still pending, so that `auto`
+   * will know in a moment whether it may use the path.
+   */
   isDeciding(frontend: string, kind: Kind): boolean {
     return this.#selfTestsOf(kind)?.isDeciding(frontend) ?? false;
   }
@@ -281,7 +292,8 @@ export class KernelPaths implements HostPaths {
   /** Removes everything; rejects when that failed. */
   async stop(): Promise<void> {
     this.#handshakes?.stop();
-    // First, because a self-test of IPVS adds a service to its forwarder.
+    // The self-tests stop before the forwarders are cleared, because a self-test of IPVS adds a
+    // virtual service to the IPVS forwarder.
     await Promise.all([this.#selfTests.stop(), this.#relaySelfTests?.stop()]);
     for (const forwarding of this.#forwardings.values()) await forwarding.stop();
     await this.access.stop();

@@ -103,13 +103,22 @@ export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
   readonly reaches: (backend: DesiredBackend) => boolean;
   /** Whether this host's firewall blocks some clients. Other members then take all new ones. */
   readonly isShut: boolean;
-  /** Whether a member may have connections: one that has just joined has no program yet. */
+  /**
+   * Whether a member may have relayed connections. One that has just joined has none, because it
+   * does not run the relay's eBPF program yet.
+   */
   readonly isFamiliar: (address: string) => boolean;
-  /** The hosts that were gone, and whose backend has refused all connections since. */
+  /**
+   * The hosts that had stopped responding for long enough to count as gone, and whose backend has
+   * refused all connections since. They have probably rebooted.
+   */
   readonly lost?: ReadonlySet<string>;
 }
 
-/** Null if the backend's health checks get a response, if only a refusal. */
+/**
+ * Whether a backend's host has stopped responding to health checks: `silent` at first, and `gone`
+ * once its connections are given up. Null if the host responds, even if only with a refusal.
+ */
 export function silenceIn(
   report: FrontendReport | undefined,
   { name, address }: Pick<DesiredBackend, 'name' | 'address'>,
@@ -139,17 +148,20 @@ export function relayPlanOf(
     const unproven = relay.unproven?.find((each) => each.address === address);
     const takes = isOwn ? serves : !unproven && silence === null && hasRelay;
     const fresh = takes && !draining && backend.weight > 0;
-    // Its clients get a reset, where they would otherwise hang.
+    // A dead member is no longer offered the packets of established connections. Its clients then
+    // get a reset, where they would otherwise hang.
     const isDead =
       silence === 'gone' || absent.dead.has(address) || unproven?.carriesEstablished === false;
     const isBooting = !hasRelay && lost?.has(address) === true;
     const alive = isOwn || (isFamiliar(address) && !isDead && !isBooting);
     const member = { ...backend, fresh, alive };
-    // The SYN skips this member, so later packets must not be sent to it first.
+    // A new connection's SYN skips such a member, so the connection's later packets must not be
+    // sent to that member first.
     const isLast = absent.missed.has(address) || !hasRelay || (silence !== null && !isOwn);
     return isLast ? { ...member, isLast } : member;
   });
-  // As a last resort, use unreachable members and those whose firewall blocks some clients.
+  // Members that miss heartbeats get no new connections, nor does this host if its firewall blocks
+  // some clients. They are used only if no other member is left.
   const isDoubtful = ({ address }: RelayMember): boolean =>
     absent.missed.has(address) || (isShut && home.has(address));
   const present = members.map((each) => ({ ...each, fresh: each.fresh && !isDoubtful(each) }));

@@ -57,7 +57,7 @@ export class Refusals {
     return backends.length === plan.backends.length ? retrying : { ...retrying, backends };
   }
 
-  /** One of these backends has refused a client. */
+  /** Call when one of these backends has refused a client. Connects to each to find out which. */
   check(backends: readonly Target[]): void {
     for (const backend of backends) {
       if (!this.#isStopped && !this.#watched.has(keyOf(backend))) void this.#connect(backend);

@@ -15,11 +15,17 @@ export class RelayPlanner {
   readonly #departed: Departed;
   /** Each frontend's last relay plan. */
   readonly #plans = new Map<string, ForwardPlan>();
-  /** Per frontend, the hosts that were there from the start, and those reached since. */
+  /**
+   * Per frontend, the hosts that may have relayed connections: those that were in its first plan,
+   * and those that have passed the relay's self-test since.
+   */
   readonly #familiar = new Map<string, ReadonlySet<string>>();
   /** Per frontend, the hosts that do not respond. */
   readonly #silent = new Map<string, ReadonlySet<string>>();
-  /** Per frontend, the hosts that were gone, until their backend accepts a connection. */
+  /**
+   * Per frontend, the hosts that have counted as gone. A host stays listed until its backend
+   * accepts a connection.
+   */
   readonly #gone = new Map<string, ReadonlySet<string>>();
 
   /** @param onExpiry a removed member is no longer to be tried */
@@ -47,7 +53,9 @@ export class RelayPlanner {
     const familiar = this.#familiarOf(frontend);
     const relayed = relayPlanOf(frontend, {
       ...view,
-      // The relay's rules balance this host's own clients, even while the holder uses the proxy.
+      // A local backend without a listening socket, such as a NodePort, is out of the relay's
+      // reach, so it is left out. This matters even while the holder uses the proxy, because the
+      // relay's rules still balance the clients on this host.
       plan: this.#kernel.lacksListener(name) ? withoutLocal(view) : view.plan,
       ownFirst: prefer === 'local',
       absent: this.absent,
@@ -76,7 +84,11 @@ export class RelayPlanner {
     return joined;
   }
 
-  /** The last plan stays installed for its connections, and must not outlive a removed member. */
+  /**
+   * For a frontend that has stopped using the relay. Its last plan stays installed for the
+   * connections that are still open, so the kernel path must be told when a member in that plan is
+   * no longer to be tried.
+   */
   #followRetired(name: string): void {
     const plan = this.#plans.get(name);
     if (plan?.relay === undefined) return;
@@ -86,7 +98,10 @@ export class RelayPlanner {
     for (const address of triedIn(plan).difference(tried)) this.#kernel.agentLost(address);
   }
 
-  /** A host that responds again may have rebooted, and has no relay until its agent starts. */
+  /**
+   * Repeats the relay's self-test for each host that responds again after a silence. The host may
+   * have rebooted, and then has no relay until its agent starts.
+   */
   #retestReturned({ name, backends }: DesiredFrontend, report: RelayView['report']): void {
     const before = this.#silent.get(name);
     const silent = new Set<string>();
@@ -98,7 +113,11 @@ export class RelayPlanner {
     this.#silent.set(name, silent);
   }
 
-  /** A host that was only paused returns with its backend. */
+  /**
+   * The hosts that have returned after counting as gone, but whose backend refuses connections.
+   * They have probably rebooted, because a host that was only paused returns with its backend
+   * running.
+   */
   #lostOf({ name, backends }: DesiredFrontend, report: RelayView['report']): ReadonlySet<string> {
     const gone = new Set<string>();
     const lost = new Set<string>();
@@ -128,7 +147,10 @@ export class RelayPlanner {
   }
 }
 
-/** Members that cannot relay: their first agent is about to start, or their nft does not work. */
+/**
+ * The addresses of the members that cannot relay yet: their first agent is about to start, or their
+ * nft does not work.
+ */
 export function awaitedIn({ relay }: DesiredFrontend): readonly string[] {
   return relay === undefined || 'problem' in relay ? [] : relay.awaited;
 }

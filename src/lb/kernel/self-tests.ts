@@ -26,11 +26,14 @@ export interface Target {
 /** A frontend that may use a kernel path, and its currently eligible backends. */
 export interface Candidate {
   readonly name: string;
-  /** Without it, only connections to the backends are tried. */
+  /**
+   * The frontend's VIP. If it is absent, routes and firewall are not inspected, and only
+   * connections to the backends are tried.
+   */
   readonly vip?: string;
   readonly path: Path;
   readonly backends: readonly Target[];
-  /** Selected by `auto`, not named in the spec. */
+  /** Whether `auto` selected this path. False if the spec names it. */
   readonly isChosen?: boolean;
   readonly isSourceHash?: boolean;
   /** For `relay`: the addresses of the backends that are neither drained nor known to be broken. */
@@ -57,18 +60,22 @@ const EVERY_WITHOUT_TRUST_MS: Millis = 10_000;
 const NEXT_IN_STREAK_MS: Millis = 500;
 /** Rule changes come in bursts. */
 const AFTER_CHANGE_MS: Millis = 300;
-/** For a large spec. A probe may be answered without a turn of the event loop. */
+/**
+ * With a large spec, a round yields to the event loop after this many probes. A probe may be
+ * answered without a turn of the loop, so the round would otherwise block it.
+ */
 const PROBES_PER_TURN = 16;
 const FAILURES = 2;
 const SUCCESSES = 3;
 /**
- * How long all members may decline before that counts against a trusted path. After a firewall
- * reload, this host can see a backend recover before the backend's own host does.
+ * A member declines a test if the relay reaches it, but it accepts no new connections. All members
+ * may decline for this long before that counts against a trusted path. After a firewall reload,
+ * this host can see a backend recover before the backend's own host does.
  */
 const DECLINE_GRACE_MS: Millis = 10_000;
 const FIRST_HOLD_MS: Millis = 10_000;
 const MAX_HOLD_MS: Millis = 600_000;
-/** A loss is forgotten after this time. */
+/** A loss of trust stops doubling the hold time of later losses after this time. */
 const MEMORY_MS: Millis = 3_600_000;
 
 interface TrustRecord {
@@ -83,7 +90,7 @@ interface TrustRecord {
   declinedSince: Millis | null;
 }
 
-/** Null if inconclusive. */
+/** The result of one check; null if it is inconclusive. */
 type Result = {
   readonly fault: string | null;
   /** The path works, but the member did not accept the connection. */
@@ -103,7 +110,10 @@ export class SelfTests {
   #candidates: readonly Candidate[] = [];
   #byName: ReadonlyMap<string, Candidate> = new Map();
   #isLarge = false;
-  /** Each answer costs a netlink dump, so large specs keep them until the next round or change. */
+  /**
+   * Caches whether an address is another host's. Each answer costs a netlink dump, so with a large
+   * spec it is kept until the next round or change of rules.
+   */
   readonly #remote = new Map<string, boolean>();
   #timer: { readonly at: Millis; readonly timer: Timer } | null = null;
   #running = false;
@@ -121,7 +131,10 @@ export class SelfTests {
     return { works: record.trusted === true, reason: record.reason };
   }
 
-  /** Whether it will be known in a moment if the kernel can be trusted. */
+  /**
+   * Whether the frontend's first self-test is still pending, so that it will be known in a moment
+   * whether the kernel path can be trusted.
+   */
   isDeciding(name: string): boolean {
     if (this.#records.has(name)) return false;
     const candidate = this.#byName.get(name);
@@ -171,7 +184,7 @@ export class SelfTests {
     if (!this.#running && this.#isAnyNew()) this.#within(0);
   }
 
-  /** Rules or routes changed. */
+  /** Schedules a round soon, because this host's firewall rules or routes have changed. */
   check(): void {
     this.#remote.clear();
     this.#isStale = this.#running;
@@ -212,18 +225,23 @@ export class SelfTests {
     this.#running = false;
     const pauseMs = this.#isStale ? Math.min(AFTER_CHANGE_MS, this.#pauseMs()) : this.#pauseMs();
     this.#isStale = false;
-    // Frontends with an inconclusive result have also been waiting for this round.
+    // A frontend whose result was inconclusive has no record, so no change was reported for it. Its
+    // owner is still waiting for this round to end (`isDeciding`), and must be told.
     if (this.#candidates.some(({ name }) => !this.#records.has(name))) this.#deps.onChange();
     this.#within(this.#isAnyNew() ? 0 : pauseMs);
   }
 
-  /** @param results of this round, shared between frontends */
+  /**
+   * @param results this round's results so far, by key. Frontends share them, so that the same
+   *   check runs only once.
+   */
   async #test(candidate: Candidate, results: Map<string, Promise<Result>>): Promise<void> {
     const { name, path, isChosen } = candidate;
     this.#tried.set(name, candidate);
     const remote = this.#remoteOf(candidate);
-    // An explicit relay keeps serving through the members that pass. Otherwise the first fault
-    // settles it, and each further probe may take a second.
+    // If the spec names `relay`, the frontend keeps serving through the members that pass, so every
+    // member is tested. Otherwise the first fault decides, and the rest is skipped because each
+    // further probe may take a second.
     const testsAll = path.kind === 'relay' && isChosen !== true;
     const outcomes = new Map<Target | string, Result>();
     let asked = 0;
@@ -275,17 +293,20 @@ export class SelfTests {
     if (first === undefined) return;
     const { vip, path, isChosen = false } = candidate;
     const { selfTest } = this.#deps;
-    // Relayed clients use each member's own routes, like its other clients.
+    // The check of this host's routes is skipped for the relay. There, each member replies by its
+    // own routes, as it does to its other clients.
     if (vip !== undefined && path.kind !== 'relay') {
       const ends = remote.map(({ address, port }) => endpoint(address, port));
       yield [`detour ${vip} ${ends}`, () => objection(selfTest.detour?.(vip, remote))];
     }
-    // IPVS runs after the input hook, so it bypasses no rule.
+    // Check whether the path would admit clients that the input firewall blocks. IPVS needs no such
+    // check: it runs after the input hook, so it bypasses no rule.
     if (vip !== undefined && (path.kind === 'nftables' || (path.kind === 'relay' && isChosen))) {
       const name = `firewall ${vip} ${path.port}`;
       yield [name, () => this.#checkFirewall(candidate, vip, first), 'firewall'];
     } else if (vip !== undefined && path.kind === 'relay') {
-      // Each member's input rules still apply, but they see the backend's address and port.
+      // With the relay, each member's input rules still apply. But they see the backend's address
+      // and port, so a rule that matches the VIP is bypassed.
       const backend = candidate.backends.find((each) => !remote.includes(each)) ?? first;
       const front = { address: vip, port: path.port };
       yield [
@@ -322,13 +343,15 @@ export class SelfTests {
   }
 
   /**
-   * A connection is translated only once per host. So a kernel path cannot reach a local backend
-   * that is itself a DNAT rule or an eBPF service, as a NodePort or a hostPort is.
+   * Checks that a backend on this host has a listening socket. A connection is translated only once
+   * per host. So a kernel path cannot reach a local backend that is itself a DNAT rule or an eBPF
+   * service, as a NodePort or a hostPort is.
    */
   async #checkListener(target: Target): Promise<Result> {
     const { listens, connects } = this.#deps;
     if (listens === undefined || (await listens(target))) return null;
-    // It may be down, or may have just started.
+    // A missing listener is no fault if the backend is simply down, or has started since the first
+    // look.
     if (!(await connects(target)) || (await listens(target))) return null;
     return { fault: `port ${target.port} ${NO_LISTENER}` };
   }
@@ -337,7 +360,8 @@ export class SelfTests {
     const { selfTest, connects } = this.#deps;
     const result = await objection(selfTest.keepsOut?.(vip, path.port));
     if (result === null || !this.trust(name).works) return result;
-    // A firewall that reloads drops all new connections, and no other path would do better.
+    // The firewall's fault counts only if a direct connection works. A firewall that reloads drops
+    // all new connections, and no other path would do better.
     return (await connects(remote)) ? result : null;
   }
 
@@ -360,7 +384,8 @@ export class SelfTests {
     const declined = targets.length === 0 ? conclusive[0]?.declined : undefined;
     if (this.#awaitsMembers(name, broken === undefined && declined !== undefined)) return;
     if (conclusive.length === 0) {
-      // Without a remote backend, no success would ever lift this fault.
+      // The frontend has no remote backend to test, so no success would ever clear an earlier fault
+      // about a missing listener. The record is dropped instead.
       if (this.lacksListener(name)) this.#records.delete(name);
       return;
     }
@@ -381,7 +406,8 @@ export class SelfTests {
     const record = this.#records.get(name);
     if (record === undefined) return false;
     const now = this.#deps.clock.now();
-    // The backend on this host takes the clients meanwhile. Without it, they are being refused.
+    // While all other members decline, the backend on this host takes the clients. If this host has
+    // no backend that may serve, clients are being refused, so there is no time to wait.
     const canWait = (): boolean =>
       this.#byName.get(name)?.mayServe?.some((address) => !this.#isRemote(address)) !== false;
     const isTolerated = haveDeclined && record.trusted === true && canWait();
@@ -440,7 +466,10 @@ function isReply(result: Result | undefined): boolean {
   return result?.fault === null && result.declined === undefined;
 }
 
-/** An inspection can find a fault, but cannot show that the path works. */
+/**
+ * Turns the answer of an inspection of routes or firewall rules into a result. An inspection can
+ * find a fault, but cannot show that the path works, so finding nothing is inconclusive.
+ */
 async function objection(asked: Promise<string | null> | undefined): Promise<Result> {
   const fault = await asked;
   return fault == null ? null : { fault };
@@ -465,8 +494,9 @@ function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
 }
 
 /**
- * The key under which frontends share a probe. IPVS traffic passes the input hook with the
- * frontend's port, but one reply shows that this port is open for all backends.
+ * The key under which frontends share a probe. With IPVS, traffic passes the input firewall with
+ * the frontend's port, so the port is part of the key. Once one backend has replied (`isPortOpen`),
+ * the port is known to be open for all, and the remaining probes are shared regardless of it.
  */
 function pathOf({ kind, port, vip, link }: Path, isPortOpen: boolean): string {
   if (kind === 'relay') return `${kind} ${vip} ${port} ${link}`;

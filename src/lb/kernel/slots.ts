@@ -2,7 +2,8 @@
  * Expresses a scheduler as a lookup table for the kernel: a connection counter or a client hash
  * selects a slot, and the slot a backend. Pure.
  *
- * With `numgen random` instead of a counter, shares were 2% off after thousands of connections.
+ * A counter is used rather than nftables' `numgen random`, with which the backends' shares were
+ * still 2% off after thousands of connections.
  */
 import { assert, unreachable } from '../../base/assert.ts';
 import { hashOf, scoreOf } from '../../base/rendezvous.ts';
@@ -65,7 +66,10 @@ function gcd(a: number, b: number): number {
   return b === 0 ? a : gcd(b, a % b);
 }
 
-/** A removed backend's slots are shared among the others, and no other slot moves. */
+/**
+ * The table for `source-hash`: each slot goes to the backend with the highest score for it. So a
+ * removed backend's slots are shared among the others, and no other slot moves.
+ */
 function hashed(backends: readonly ForwardBackend[]): readonly ForwardBackend[] {
   const seeds = backends.map(({ address, port }) => hashOf(`${address} ${port}`));
   return Array.from({ length: HASH_SLOTS }, (_, slot) => {

@@ -20,11 +20,11 @@ export interface Stall {
   readonly isUnconfirmed?: true;
 }
 
-/** Fewer consecutive failures may be packet loss. */
+/** A stall needs this many failed connections in a row, because fewer may be packet loss. */
 const MIN_CONNECTIONS = 3;
 /** TCP first retransmits a SYN after a second; earlier repeats are duplicates. */
 const MIN_RETRANSMISSION_MS: Millis = 900;
-/** The reply to a newer SYN may still be in flight. */
+/** A SYN counts as unanswered only after this time, because the reply may still be in flight. */
 const ROUND_TRIP_MS: Millis = 300;
 const MAX_AGE_MS: Millis = 600_000;
 

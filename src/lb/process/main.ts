@@ -71,7 +71,8 @@ function main(): void {
   });
   const leave = (): void => {
     balancer.close();
-    // At once: an orphan that keeps flushing to a dead peer would block its successor's port.
+    // Exit at once. A process that has lost its agent, and keeps flushing data to a dead peer,
+    // would block the port that its successor needs.
     process.exit(0);
   };
   const receive = (raw: unknown): void => {
@@ -95,11 +96,14 @@ function detachFromAgent(log: Logger): void {
 }
 
 interface Outbox {
-  /** Dropped while {@link MAX_PENDING} messages are unread. */
+  /** Sends a message, or drops it if the agent has left {@link MAX_PENDING} messages unread. */
   send(message: FromWorker): void;
-  /** Never dropped: while one is in flight, the newest report of each frontend waits. */
+  /**
+   * Sends reports, which are never dropped. While one message is in flight, the newest report of
+   * each frontend waits for the next.
+   */
   report(frontends: readonly FrontendReport[]): void;
-  /** As {@link report}. */
+  /** Sends the results of health checks, in the same way as {@link report}. */
   notify(verdicts: readonly FrontendVerdicts[]): void;
 }
 

@@ -16,7 +16,7 @@ import type { FromProxy, ToProxy } from '../tcp/messages.ts';
 import { TcpProxyEngine } from '../tcp/proxy.ts';
 import type { ProxyThreadData } from '../tcp/proxy-link.ts';
 
-/** Arbitrary, because all work wakes the thread. */
+/** The longest wait for an event. The value is arbitrary, because all work wakes the thread. */
 const MAX_SLEEP_MS = 60_000;
 
 function main(port: MessagePort, { wakeup: ends, maxConnections }: ProxyThreadData): void {

@@ -27,7 +27,8 @@ export function lazyProxyThread(start: () => ProxyThread): ProxyThread {
       else if (message.kind === 'plan') plans.set(message.proxy, message);
       else if (message.kind === 'leave') {
         plans.delete(message.proxy);
-        // Its frontend is waiting for the client count to reach zero.
+        // The frontend of a proxy that leaves waits for its client count to reach zero, and there
+        // is no thread to report that.
         notify({ kind: 'counts', proxy: message.proxy, counts: NO_COUNTS });
       } else if (message.kind === 'end-idle') {
         notify({

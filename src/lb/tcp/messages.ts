@@ -87,7 +87,7 @@ export interface ProxyCounts {
   readonly backends: ReadonlyMap<string, { readonly open: number; readonly total: number }>;
 }
 
-/** Of a proxy that has had no client. */
+/** The counts of a proxy that has had no client. */
 export const NO_COUNTS: ProxyCounts = {
   clients: 0,
   counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },

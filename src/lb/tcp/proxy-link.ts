@@ -9,7 +9,9 @@ import type { Fd } from './sockets.ts';
 
 /** What the thread is started with. */
 export interface ProxyThreadData {
-  /** Of linux/sockets/wakeup.ts. */
+  /**
+   * The two ends of a `Wakeup` (linux/sockets/wakeup.ts), by which the main thread wakes this one.
+   */
   readonly wakeup: { readonly fd: Fd; readonly rung: SharedArrayBuffer };
   readonly maxConnections: number;
 }

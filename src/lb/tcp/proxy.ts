@@ -36,9 +36,12 @@ import {
   WOULD_BLOCK,
 } from './sockets.ts';
 
-/** Applies while another backend could be tried, which bounds the client's delay. */
+/** The connect timeout while another backend could still be tried. It bounds the client's delay. */
 export const CONNECT_TIMEOUT_MS: Millis = 300;
-/** For the last one left: long enough for one lost SYN to be sent again (RFC 6298: 1 s). */
+/**
+ * The connect timeout for the last backend that is left to try. It is long enough for one lost SYN
+ * to be sent again (RFC 6298: 1 s).
+ */
 export const FINAL_CONNECT_TIMEOUT_MS: Millis = 1_500;
 /** Clients taken from one listener before other sockets have their turn. */
 const ACCEPTS_PER_TURN = 64;
@@ -133,7 +136,10 @@ export class TcpProxyEngine {
   readonly #poller: Poller;
   readonly #proxies = new Map<number, FrontendProxy>();
   readonly #listeners = new Map<Fd, FrontendProxy>();
-  /** By descriptor; the tag of an event must match, or it is about a former socket. */
+  /**
+   * The connection of each descriptor, and in `#tags` its tag. Descriptors are reused, so an event
+   * whose tag does not match is about a former socket.
+   */
   readonly #connections: (Connection | undefined)[] = [];
   readonly #tags: number[] = [];
   #nextTag = 1;
@@ -244,7 +250,8 @@ export class TcpProxyEngine {
   turn(maxMs: Millis): void {
     this.#poller.wait(this.#patienceMs(maxMs), (fd, tag, readiness) => {
       if (tag === LISTENER_TAG) {
-        // A closed listener still has events while a starting child process holds a copy of it.
+        // The descriptor is a listener or the wakeup descriptor. It may also be a listener that was
+        // closed here, which still has events while a starting child process holds a copy of it.
         this.#deps.readMessages(!this.#listeners.has(fd));
         const proxy = this.#listeners.get(fd);
         if (proxy !== undefined) this.#accept(proxy, fd);
@@ -476,8 +483,9 @@ export class TcpProxyEngine {
     if ((readiness & NEWS) !== 0) {
       this.#proceed(connection, from, (readiness & Readiness.ended) !== 0);
     }
-    // After a FIN, no read reports a reset or a keepalive timeout. Its data must still arrive, so
-    // the other side is closed, and not reset.
+    // Once a side has sent its FIN, no read reports a later reset or keepalive timeout, so the
+    // event is handled here. What that side has sent must still be delivered, so the other side is
+    // closed rather than reset.
     if (from.readEnded && (readiness & Readiness.failed) !== 0) this.#end(connection, 'over');
   }
 

@@ -79,7 +79,7 @@ export function pump(resources: PumpResources, from: Side, to: Side, toTheEnd: b
     moved += count;
     from.isBulky = count >= resources.buffer.length;
     // A short read has drained the socket, and new data will trigger an event. That does not hold
-    // for a pipe, which many small segments can fill early.
+    // for a read into a pipe, which many small segments can fill before the socket is drained.
     if (pipe === null && !from.isBulky && !toTheEnd) return 'open';
   }
   return 'open';

@@ -3,8 +3,8 @@
  * return a negated errno(3) instead of throwing, because most errors are routine (EAGAIN) and the
  * rest affect only one connection.
  *
- * Measured against Node's streams: ten times the connection rate, twice the request rate, and under
- * 1 KB per idle connection.
+ * In measurements, this had ten times the connection rate and twice the request rate of Node's
+ * streams, and took under 1 KB per idle connection.
  */
 import type { Millis } from '../../base/clock.ts';
 
@@ -84,7 +84,7 @@ export interface StreamSockets {
   connect(to: SocketAddress): Result;
   /** Returns and clears the socket's pending errno; 0 if there is none. */
   failure(fd: Fd): number;
-  /** `ECONNREFUSED`, … */
+  /** The name of an errno, such as `ECONNREFUSED`. */
   nameOf(errno: number): string;
   /** The address of the other side, without its port; empty where it is gone. */
   peerAddress(fd: Fd): string;

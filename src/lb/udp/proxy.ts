@@ -3,8 +3,8 @@
  * the flow gets its own socket, which also receives the replies. A flow ends when it is idle, when
  * the backend's port is unreachable, or when newer flows evict it.
  *
- * Only the lead worker proxies UDP, because the kernel rehashes a port's flows whenever a socket
- * joins or leaves it.
+ * Only one of the worker processes, the lead worker, proxies UDP. If several shared the port, the
+ * kernel would redistribute the flows among them whenever a socket joined or left it.
  */
 
 import * as dgram from 'node:dgram';
@@ -28,7 +28,7 @@ const MAX_PENDING = 16;
 
 export interface UdpProxyOptions {
   readonly clock: Clock;
-  /** Of the VIP, to which the listeners are bound. */
+  /** The VIP's address, to which the listeners are bound. */
   readonly address: string;
   /** The flow limit. Datagrams from further clients are dropped and counted. */
   readonly maxFlows: number;
@@ -40,7 +40,7 @@ interface Flow {
   readonly backend: string;
   readonly socket: dgram.Socket;
   movedAt: Millis;
-  /** Null once its socket is connected. */
+  /** The datagrams that wait until the flow's socket is connected; null from then on. */
   pending: Buffer[] | null;
 }
 
@@ -85,7 +85,10 @@ export class UdpProxy implements FrontendProxy {
     listener.bind({ fd }, () => enlarge(listener));
   }
 
-  /** Also ends the flows, because replies must be sent from the listener's socket. */
+  /**
+   * Closes the listener. This also ends the flows, because replies must be sent from the listener's
+   * socket.
+   */
   shut(): void {
     this.resetClients();
     this.#listener?.close();
@@ -100,7 +103,7 @@ export class UdpProxy implements FrontendProxy {
     for (const flow of [...this.#flows.values()]) if (flow.backend === backend) this.#end(flow);
   }
 
-  /** Datagrams have no connection that another backend could take. */
+  /** Ends nothing, because UDP has no connection that a client would reopen to another backend. */
   async endIdle(): Promise<number> {
     return 0;
   }
@@ -180,7 +183,10 @@ export class UdpProxy implements FrontendProxy {
     this.#flows.set(flow.key, flow);
   }
 
-  /** Usually an ICMP port unreachable. The client's next datagram selects another backend. */
+  /**
+   * Ends a flow after a socket error, usually an ICMP port unreachable. The client's next datagram
+   * selects a backend afresh.
+   */
   #failed(flow: Flow, error: Error): void {
     if (this.#flows.get(flow.key) !== flow) return;
     this.#counters.connectFailures++;
@@ -227,7 +233,7 @@ function newSocket(address: string): dgram.Socket {
   });
 }
 
-/** The kernel may cap these sizes, which is acceptable. */
+/** Enlarges the receive buffer. The kernel may cap the size, which is acceptable. */
 function enlarge(listener: dgram.Socket): void {
   listener.setRecvBufferSize(BUFFER_BYTES);
 }

@@ -28,7 +28,10 @@ export interface Backend {
   timer: Timer | null;
   /** The running probe. */
   probe: AbortController | null;
-  /** The late response of an earlier probe; at most one. */
+  /**
+   * The response that is still awaited from an earlier probe that timed out. At most one is
+   * awaited.
+   */
   late: LateAnswer | null;
   /** When the last probe began. */
   probedAt: Millis;

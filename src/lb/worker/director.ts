@@ -36,7 +36,10 @@ export class WorkerDirector {
     }
   }
 
-  /** @param isNew the worker has just started, and needs the assignment even if it is unchanged */
+  /**
+   * Sends the frontends to the workers, if anything has changed.
+   * @param isNew the worker has just started, and needs the assignment even if it is unchanged
+   */
   *assign(isNew = false): Work {
     const state = this.#state;
     const assignments = yield* mapping(state.balanced(), (frontend) => {
@@ -77,13 +80,18 @@ export class WorkerDirector {
     return new Set(steered.map(({ name }) => name));
   }
 
-  /** Whether the proxy accepts its clients. It continues until a kernel path has taken over. */
+  /**
+   * Whether the proxy should accept this frontend's clients. When a frontend changes to a kernel
+   * path, the proxy continues until that path has taken over.
+   */
   #isCarried(frontend: DesiredFrontend): boolean {
     const { name } = frontend;
     const [path, kernel] = [this.#state.pathOf(name), this.#kernel];
-    // A self-test may have passed since an earlier slice resolved the path.
+    // The path is resolved again, because a self-test may have passed since `path` was chosen in an
+    // earlier turn of the event loop.
     if (isUserspace(path) && isUserspace(resolveDataPath(frontend, kernel).dataPath)) {
-      // Starting a proxy takes longer than waiting for a running self-test.
+      // While a self-test may still choose a kernel path, no proxy is started: starting one takes
+      // longer than waiting for the test.
       return !pathsToTest(frontend, path, kernel).some((kind) => kernel.isDeciding(name, kind));
     }
     return path !== 'none' && this.#state.steered.has(name) && kernel.installed(name) === null;

@@ -3,8 +3,9 @@
  * health of its backends. Every change of health, spec or draining goes through `#judge`, which
  * recomputes each backend's state and eligibility, and whether the listener is open.
  *
- * The lead worker derives health from probes and from the connection failures of all workers. The
- * others use its verdicts, and mark backends as suspect until the next verdict arrives.
+ * One worker, the lead worker, derives health from probes and from the connection failures of all
+ * workers. The others use its verdicts. If one of them fails to connect to a backend, it marks that
+ * backend as suspect, and so tries it last, until the next verdict arrives.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -67,7 +68,10 @@ export interface FrontendDeps {
 
 /** Wait before the listener is tried again after it could not be opened. */
 const REOPEN_MS: Millis = 500;
-/** A suspicion that no probe can clear is forgotten after this time. */
+/**
+ * Without health checks, no probe can clear a backend's `suspect` flag, so it is cleared after this
+ * time.
+ */
 const PENALTY_MS: Millis = 5_000;
 
 /**
@@ -144,7 +148,10 @@ export class Frontend {
     return this.#desired;
   }
 
-  /** Applies an assignment; idempotent. Health, connections and the agreed port are kept. */
+  /**
+   * Applies an assignment; idempotent. Health, connections and the port that all workers share are
+   * kept.
+   */
   update(assignment: Assignment, leads: boolean): void {
     const { frontend: desired, carries, preferredPort, preferred } = assignment;
     const takesOver = leads && !this.#leads;
@@ -161,7 +168,10 @@ export class Frontend {
     if (restartProbes) for (const backend of this.#backends.values()) this.#probeNow(backend);
   }
 
-  /** Adopts the lead worker's verdicts. A new lead uses them until it has its own. */
+  /**
+   * Adopts the lead worker's verdicts. A worker that has just become the lead uses those of its
+   * predecessor until it has its own.
+   */
   learn(verdicts: readonly BackendVerdict[]): void {
     const since = new Map<Backend, number>();
     for (const verdict of verdicts) {
@@ -281,7 +291,7 @@ export class Frontend {
       this.#setHealthState(backend, defined(judged[index], 'the standing of a backend'));
     }
     const usable = all.filter((backend) => backend.healthState.usable);
-    // The others stay in the plan, as a fallback if a preferred backend refuses a connection.
+    // All usable backends stay in the plan, as a fallback if a preferred one refuses a connection.
     const trusted = usable.filter((backend) => backend.healthState.preferred);
     const first = new Set(firstChoice(trusted, this.#preferred));
     this.#proxy.plan({
@@ -357,7 +367,8 @@ export class Frontend {
       const served = total < known ? total : total - known;
       backend.connections = open;
       backend.totalConnections += served;
-      // A datagram that was sent proves nothing.
+      // A new TCP connection proves that the backend is reachable. A UDP datagram that was sent
+      // proves nothing.
       const isProof = served > 0 && this.#desired.protocol === 'tcp';
       if (isProof) this.#know(backend, afterConnect(backend.health));
     }

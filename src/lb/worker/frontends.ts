@@ -21,7 +21,7 @@ export interface FrontendsDeps {
   readonly random: Prng;
   readonly log: Logger;
   readonly readFile: (path: string) => Promise<string>;
-  /** Of the frontends that changed. */
+  /** Called with the reports of the frontends that have changed. */
   readonly onReport: (frontends: readonly FrontendReport[]) => void;
   /** On the lead worker: the verdicts of changed frontends, sent before their report. */
   readonly onVerdicts: (verdicts: readonly FrontendVerdicts[]) => void;
@@ -34,7 +34,10 @@ export interface FrontendsDeps {
 /** Changes within this time are coalesced into one report. */
 const CHANGE_REPORT_MS: Millis = 5;
 const COUNT_REPORT_MS: Millis = 500;
-/** The agent decodes a report in one turn, so further frontends wait for the next one. */
+/**
+ * Limits the backends in one report, because the agent decodes a report in one turn of its event
+ * loop. Further frontends wait for the next report.
+ */
 const REPORT_BACKENDS_MAX = 256;
 const NEXT_REPORT_MS: Millis = 10;
 
@@ -48,7 +51,10 @@ export class Frontends {
   #leads = false;
   #isLarge = false;
   readonly #probeQueue: ProbeQueue;
-  /** Frontends with a pending report, and those in which more than counters changed. */
+  /**
+   * The frontends with a pending report: in `#counted` if their counters have changed, and in
+   * `#changed` if anything else has.
+   */
   readonly #counted = new Set<string>();
   readonly #changed = new Set<string>();
   /** The report that is due, and when. */
@@ -220,7 +226,10 @@ export class Frontends {
   }
 }
 
-/** What a proxy cannot change while it has clients. */
+/**
+ * A key made of the settings that a proxy cannot change while it has clients. If the key changes,
+ * the frontend gets a new proxy.
+ */
 function wayOf({ protocol, address, dataPath, http }: DesiredFrontend): string {
   if (protocol === 'udp') return `udp ${address}`;
   return dataPath === 'http' ? `http ${JSON.stringify(http)}` : 'tcp';

@@ -1,8 +1,9 @@
 /**
- * The worker that only probes, while the kernel carries everything. The few probes of a control
- * plane run in the agent's own loop, because a thread takes 15 MB. A load that could delay lease
- * renewal moves to a thread, and stays there. A large spec moves on to a process: a busy thread
- * holds locks on the address space that the lease's thread needs too.
+ * The worker that only runs health checks, used while kernel data paths carry all traffic. The few
+ * probes of a control plane run in the agent's own event loop, because a thread takes 15 MB. Probes
+ * that could delay the renewal of the lease move to a thread, and stay there. With a large spec
+ * they move on to a process, because a busy thread holds locks on the address space that the
+ * agent's main thread needs too.
  */
 
 import { InvariantViolation } from '../../base/assert.ts';
@@ -21,7 +22,10 @@ export interface HealthCheckWorkerDeps extends Pick<FrontendsDeps, 'clock' | 'ra
   readonly processes?: ChildHost;
 }
 
-/** Concurrent and per second: two frontends of five members. Each may be a TLS handshake. */
+/**
+ * The most probes, at once and per second, that run in the agent's own loop: enough for two
+ * frontends of five members. Each probe may be a TLS handshake.
+ */
 const LIGHT_PROBES = 10;
 
 export function createHealthCheckHost(deps: HealthCheckWorkerDeps): ChildHost {
@@ -42,7 +46,7 @@ export function isLight(frontends: readonly DesiredFrontend[]): boolean {
 class HealthCheckWorker implements Child {
   readonly pid = process.pid;
   readonly #threads: ChildHost;
-  /** Until one is in use. */
+  /** Spawns a process for the health checks. Unset once they have moved to one. */
   #processes: ChildHost | undefined;
   readonly #verdicts = new Map<string, FrontendVerdicts>();
   readonly #frontends: Frontends;
@@ -66,8 +70,8 @@ class HealthCheckWorker implements Child {
   }
 
   /**
-   * Asynchronous, as for any worker. A message that fails ends this worker; a probe that throws
-   * ends the agent.
+   * Handles the message asynchronously, as any other worker would. An error in handling it ends
+   * only this worker. But a probe that throws while it runs in the agent's loop ends the agent.
    */
   send(message: ToWorker): void {
     Promise.resolve()

@@ -22,7 +22,10 @@ export interface WorkerLinkDeps {
 
 /** A worker that is silent for one whole tick is pinged, and is killed after another. */
 const TICK_MS: Millis = 5_000;
-/** How long uncounted clients may stay with a worker that is no longer needed. */
+/**
+ * A worker is ended when it reports no clients. Any that it had not counted yet get this long to
+ * finish.
+ */
 const REST_GRACE_MS: Millis = 60_000;
 /** The time that a draining worker gets to exit, in addition to its grace period. */
 const EXIT_SLACK_MS: Millis = 1_000;
@@ -104,7 +107,8 @@ export class WorkerLink {
     const message = parseFromWorker(raw);
     if ('invalid' in message) log.warn('lb.bad-message', { reason: message.invalid });
     else if (message.kind === 'log') log[message.level](message.event, message.fields);
-    // While it stops, a report could make the owner call `rest`, and `stop` would never resolve.
+    // Messages are ignored while the worker stops. A report could otherwise make the owner call
+    // `rest`, and `stop` would then never resolve.
     else if (message.kind !== 'pong' && this.#onStopped === null) onMessage(message);
   }
 }

@@ -1,8 +1,8 @@
 /**
  * A listener that can be closed and reopened on the same port. It is closed while no backend
  * accepts TCP, so that clients get "connection refused" and can fail over, instead of being
- * accepted and then reset. The redirect from VIP:port refers to the port, so a bound, non-listening
- * socket reserves it.
+ * accepted and then reset. The kernel redirects the VIP's clients to this local port, so a bound
+ * socket that does not listen reserves the port meanwhile.
  */
 import { OperatingError } from '../../base/errors.ts';
 import type { Fd, ListenerSockets } from '../tcp/sockets.ts';
@@ -11,7 +11,7 @@ import type { FrontendProxy } from './proxy.ts';
 export interface ListenerOptions {
   /** Tried first, so that a new worker takes over the port of the dead one; 0: any. */
   readonly preferredPort: number;
-  /** Whether any other port will do where that one is taken. */
+  /** Whether the listener may use any other port if the preferred one is taken. */
   readonly mayMove: boolean;
   readonly sockets: ListenerSockets;
   /** Receives the accepted clients. */
@@ -90,7 +90,10 @@ export class Listener {
     this.#listener = null;
   }
 
-  /** Moves to the workers' agreed port, initially closed. Returns whether the port changed. */
+  /**
+   * Moves to `port`, which the lead worker has chosen for all workers. The listener is closed after
+   * a move. Returns whether the port changed.
+   */
   follow(port: number, mayMove: boolean): boolean {
     this.#mayMove = mayMove;
     if (port === 0 || port === this.#port) return false;

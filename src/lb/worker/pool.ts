@@ -75,7 +75,9 @@ export class WorkerPool {
   /** The port of each frontend, as chosen by the lead worker. */
   readonly #ports = new Map<string, number>();
   #leader: Slot | null = null;
-  /** The next lead worker, which takes over with its first results. */
+  /**
+   * The worker that is about to become the lead. It takes over when it delivers its first results.
+   */
   #successor: Slot | null = null;
   /** Runs while no frontend needs a proxy. */
   #idle: Timer | null = null;
@@ -140,7 +142,8 @@ export class WorkerPool {
     this.#idle?.cancel();
     this.#idle = null;
     if (this.#successor !== null && this.#successor === this.#resting) this.#letGo(this.#successor);
-    // A worker that is still draining can be reused.
+    // The health-check worker must hand the lead to a proxy worker. One that was due to exit but
+    // still has clients can be reused for that.
     const able = this.#slots.find(({ alive }) => alive);
     if (able !== undefined && this.#leader === this.#resting && this.#successor === null) {
       this.#successor = able;
@@ -182,7 +185,8 @@ export class WorkerPool {
   #rest(): void {
     this.#idle = null;
     if (this.#resting !== null && this.#leader !== this.#resting) {
-      // This method is called again once that worker is the lead.
+      // Start the health-check worker first. This method is called again once that worker is the
+      // lead.
       this.#resting.link.start();
       return;
     }
@@ -225,7 +229,8 @@ export class WorkerPool {
       this.#deps.onStart();
       return;
     }
-    // A proxy worker never follows the health-check worker, nor the reverse.
+    // If a proxy worker starts while the health-check worker leads, or the reverse, the new worker
+    // is to take over the lead.
     const takesOver = (slot === this.#resting) !== (this.#leader === this.#resting);
     if (takesOver) this.#successor ??= slot;
     this.#brief(slot);
@@ -245,7 +250,8 @@ export class WorkerPool {
   }
 
   /**
-   * Sends a follower each frontend for which the lead has chosen a port, with its backends' health.
+   * Sends a worker its frontends, with their backends' health. A worker other than the lead gets
+   * only the frontends for which the lead has chosen a port.
    */
   #brief(slot: Slot): void {
     this.#unbriefed.add(slot);
@@ -330,7 +336,8 @@ export class WorkerPool {
     if (this.#successor === slot) this.#successor = null;
     const successor = this.#all().find(({ alive }) => alive) ?? null;
     if (successor === null) {
-      // The owner's last report includes all counts so far, so both sides restart from zero.
+      // No worker is left. The pool's last report included all counts so far, and the controller
+      // keeps those on `onLoss`, so the pool's own counts restart from zero.
       this.#leader = null;
       this.#pacedReport.cancel();
       this.#forgetCounts();
@@ -387,8 +394,8 @@ export class WorkerPool {
 }
 
 /**
- * One per CPU, up to four. At least two, because some hosts limit a process to 20,000 descriptors,
- * and a connection needs two.
+ * The number of worker processes: one per CPU, up to four. There are at least two, because some
+ * hosts limit a process to 20,000 descriptors, and a connection needs two.
  */
 export function workerCount(processors: number): number {
   return Math.min(4, Math.max(2, processors));

@@ -1,7 +1,11 @@
 /**
- * Installs the table of rules.ts, and deals with the connections that were already waiting for a
- * dead endpoint: those that are not established are forgotten, and idle ones are made to notice a
- * reset. Redirected connections end with their redirect.
+ * Installs the nftables table that keeps connections away from a dead node's pods (rules.ts), and
+ * deals with the connections that were already waiting for such a pod. Those that are not
+ * established lose their conntrack entry. Idle clients are nudged: they are made to send a packet,
+ * so that they get a reset.
+ *
+ * The table can also redirect an ingress controller's connections from a dead pod's own address to
+ * a live pod. Such connections are ended when their redirect is removed (redirected.ts).
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -25,7 +29,10 @@ import {
 } from './rules.ts';
 
 const DNS_PORT = 53;
-/** A nudge or its answer can be lost, so the next renewals repeat it. */
+/**
+ * A nudge or the client's answer to it can be lost, so it is sent this many times, once with each
+ * renewal of the rules.
+ */
 const NUDGE_ROUNDS = 3;
 
 export class Avoidance {
@@ -44,7 +51,8 @@ export class Avoidance {
       await nft(renewScript);
       return this.#nudgeIdle(rules);
     }
-    // Since a flush, connections have gone to the dead endpoints again.
+    // Another program has flushed the table. Since then, connections have gone to the dead
+    // endpoints again, so they must be dealt with anew.
     if (isFlushed) this.#settled = new Set();
     const redirects = redirectsOf(rules);
     const isSame = this.#installed !== null && sameData(redirects, redirectsOf(this.#installed));
@@ -69,7 +77,8 @@ export class Avoidance {
   async remove(): Promise<void> {
     this.#installed = null;
     this.#settled = new Set();
-    // The table goes last, so that it rejects the connections if the agent is killed meanwhile.
+    // The table is deleted last, so that it still rejects the redirected connections if the agent
+    // is killed before it has ended them.
     if (this.#redirected.size > 0) await expire();
     await endOutdated(this.#conntrack, this.#redirected, []);
     this.#redirected = new Set();
@@ -77,9 +86,10 @@ export class Avoidance {
   }
 
   /**
-   * An unanswered entry would send every retransmission to the dead endpoint. That of a finished
-   * UDP query would do so for the next query from the same port. A UDP stream counts as an
-   * established connection, except for DNS, whose servers keep no state.
+   * Deletes the conntrack entries that would keep sending a client to a dead endpoint. An
+   * unanswered entry would do so with every retransmission, and the entry of a finished UDP query
+   * with the next query from the same port. A UDP stream keeps its entry like an established
+   * connection, except for DNS, whose servers keep no state.
    */
   async #forget({ steered, avoided }: Rules): Promise<void> {
     const covered = [...steered, ...avoided];
@@ -96,7 +106,10 @@ export class Avoidance {
     }
   }
 
-  /** A client that waits for a response sends nothing, so the rules have nothing to reset. */
+  /**
+   * Makes the idle clients of dead pods send a packet. A client that waits for a response sends
+   * nothing by itself, so the rules would have no packet to answer with a reset.
+   */
   async #nudgeIdle({ resetPods, resetHosts }: Rules): Promise<void> {
     if (this.#nudgeRoundsLeft === 0) return;
     this.#nudgeRoundsLeft--;

@@ -1,4 +1,7 @@
-/** What every agent needs of this directory. The rest is loaded when a node dies. */
+/**
+ * The parts of dead-node avoidance that every agent needs. The rest of this directory is loaded
+ * only when a node dies.
+ */
 
 import { readFileSync } from 'node:fs';
 import { AF_UNIX, SOL_SOCKET } from '../constants.ts';
@@ -14,7 +17,10 @@ import { AVOID_TABLE } from './rules.ts';
 const SOCKET_TYPE = 2 | 0x80000;
 const SO_NETNS_COOKIE = 71;
 
-/** Includes the network namespace, because a node in a container reboots without its kernel. */
+/**
+ * An ID that changes when this host reboots. It includes the network namespace, because a node in a
+ * container reboots without its kernel.
+ */
 export function readBootId(): string {
   const cookie = Buffer.alloc(8);
   const fd = check(socket(AF_UNIX, SOCKET_TYPE, 0), 'open a socket');
@@ -25,7 +31,10 @@ export function readBootId(): string {
   return `${boot}/${cookie.toString('hex')}`;
 }
 
-/** Removes the table, and the netdev table of 0.7.0. Returns descriptions of what was removed. */
+/**
+ * Removes the table that keeps connections away from dead nodes, and the netdev table that 0.7.0
+ * also had. Returns descriptions of what was removed.
+ */
 export function removeAvoidance(): string[] {
   endRecorded();
   return [...deleteTable('netdev', AVOID_TABLE), ...deleteTable('inet', AVOID_TABLE)];

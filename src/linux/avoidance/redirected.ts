@@ -1,6 +1,8 @@
 /**
- * Ends redirected connections. A client pools one under the dead pod's address, and conntrack would
- * keep sending it to the substitute, whichever pod has that address by then.
+ * Ends redirected connections. While a node is dead, an ingress controller's connections to a dead
+ * pod's own address are redirected to a live pod. The controller keeps such a connection in its
+ * pool under the dead pod's address. Conntrack would go on sending it to the substitute, even after
+ * a new pod has got that address, so the connection must end with its redirect.
  */
 import { formatIp } from '../../base/ip.ts';
 import { inOwnTurn } from '../../base/slices.ts';
@@ -32,15 +34,21 @@ export async function endOutdated(
     isRedirected(it, addresses) && !byAddress.get(it.to.address)?.some((rule) => permits(rule, it));
   for (const family of new Set([...addresses].map((it) => (it.includes(':') ? 6 : 4)))) {
     const outdated = await conntrack.find(family, 'translated', isOutdated);
-    // The table resets these only while they have their entries. No pod may be there to do it.
+    // These connections go to an address that has no redirect any more. The table resets them only
+    // while they still have their conntrack entries, so they are nudged first. Afterwards, there
+    // may be no pod at that address to send a reset.
     await nudgeInTurns(outdated.filter(({ to }) => !byAddress.has(to.address)));
     await conntrack.drop(outdated);
-    // These now reach a pod that does not know them.
+    // These connections go to an address that is still redirected. Without their entries, their
+    // next packet reaches a pod that does not know them, and resets them.
     await nudgeInTurns(outdated.filter(({ to }) => byAddress.has(to.address)));
   }
 }
 
-/** Ends the redirects of any agent's table, and their connections. Blocks, and needs no nft. */
+/**
+ * Ends the redirects that any agent's table records, and their connections. It blocks the thread,
+ * and works without the `nft` program.
+ */
 export function endRecorded(): void {
   const addresses = recordedAddresses();
   if (addresses.size === 0) return;
@@ -53,7 +61,10 @@ export function endRecorded(): void {
   );
 }
 
-/** Ends the matching connections with DNAT, except those that the table accounts for. */
+/**
+ * Ends the matching connections that have DNAT, except those to pod addresses that the avoidance
+ * table records as redirected.
+ */
 export async function endTranslated(matches: (connection: Connection) => boolean): Promise<void> {
   const conntrack = new Conntrack();
   try {

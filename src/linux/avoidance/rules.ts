@@ -1,11 +1,17 @@
 /**
- * The nftables table that exists while a node is dead. Pure.
+ * The nftables table that exists while a node is dead, and keeps connections away from its pods.
+ * Pure.
  *
- * Its NAT chain comes before kube-proxy's, and the first chain that translates a connection wins.
- * What it leaves to kube-proxy is dropped if kube-proxy chooses a dead endpoint. That leaves no
- * conntrack entry, so kube-proxy chooses again when the client retransmits.
+ * Its NAT chain steers new connections to live pods. That chain comes before kube-proxy's, and the
+ * first chain that translates a connection wins. The packet of a connection that is left to
+ * kube-proxy is dropped if kube-proxy chooses a dead endpoint. That leaves no conntrack entry, so
+ * kube-proxy chooses again when the client retransmits.
  *
- * An open connection is ended by a `reject` before DNAT, which conntrack's entry selects.
+ * An open connection to a dead pod is recognized by its conntrack entry, and is ended by a `reject`
+ * before DNAT.
+ *
+ * A *redirect* is a rule that steers an ingress controller's connections from a dead pod's own
+ * address, instead of a Service's, to a live pod.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -17,7 +23,10 @@ import { declareSet } from '../nftables/sets.ts';
 export const AVOID_TABLE = `${TABLE}_avoid`;
 /** Before conntrack. */
 const RAW = -300;
-/** After conntrack. Behind a bridge, a reset after DNAT would have the wrong source. */
+/**
+ * After conntrack, and before DNAT. Behind a bridge, a reset that is sent after DNAT would have the
+ * wrong source address.
+ */
 const BEFORE_DNAT = -150;
 /** After the NAT chains of the control-plane VIP, and before kube-proxy's (-100). */
 const BEFORE_PROXY = -105;
@@ -25,7 +34,10 @@ const BEFORE_PROXY = -105;
 const AFTER_DNAT = -90;
 /** After kube-proxy's masquerading (100), which must see its mark in order to clear it. */
 const AFTER_SNAT = 105;
-/** Avoidance is in force while this set has its elements, which expire. */
+/**
+ * The table's rules apply only while this set has its elements. Those expire unless the agent
+ * renews them.
+ */
 export const ACTIVE_SET = 'active';
 const isActive = `meta l4proto @${ACTIVE_SET}`;
 const reset = 'meta l4proto tcp counter reject with tcp reset';
@@ -46,7 +58,8 @@ export function* avoidScript(
 ): Work<string> {
   const check = [
     `ct status & (dnat | confirmed) == dnat ${isActive} jump drops`,
-    // After DNAT, so that an ingress controller is redirected instead.
+    // Reset new connections to a dead pod's own address. This is checked after DNAT, so that an
+    // ingress controller's connections are redirected to a live pod instead.
     ...families.map(
       ({ ip }) => `ct state new ct status & dnat == 0 ${ip} daddr @pods_${ip} ${isActive} ${reset}`,
     ),
@@ -61,7 +74,8 @@ export function* avoidScript(
     ...drops(rules),
     ...resets(rules),
     ...endedRedirects(rules, redirected),
-    // conntrack would take the segments of packets/nudge.ts for new connections, and change ports.
+    // Exempt the segments that make idle clients send a packet (packets/nudge.ts) from conntrack,
+    // which would take them for new connections and change their ports.
     chain('nudges', [
       `type filter hook output priority ${RAW};`,
       'tcp flags == ack tcp sequence 0 tcp ackseq 0 notrack',
@@ -110,7 +124,8 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
   const { any = [], host = [] } = Object.groupBy(steered, (it) => (it.isFromHost ? 'host' : 'any'));
   const rules = yield* mapping(any, ruleOf);
   const hostRules = yield* mapping(host, ruleOf);
-  // A pod that reaches itself would otherwise reply without passing this host.
+  // A pod that is steered to itself must be masqueraded, or it would reply to itself without
+  // passing this host's NAT.
   const masquerades = families.flatMap(({ ip, has }) =>
     hairpins.filter(has).map((it) => `${ip} saddr ${it} ${ip} daddr ${it} masquerade`),
   );
@@ -125,7 +140,10 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
   ];
 }
 
-/** Each target is equally likely. Rules load much faster than one map for each Service. */
+/**
+ * Rules that pick one of the targets, each with the same probability. They are used because rules
+ * load much faster than one map for each Service would.
+ */
 function choice(protocol: string, targets: readonly Target[]): string[] {
   return targets.map(({ address, port }, at) => {
     const left = targets.length - at;
@@ -155,10 +173,13 @@ function drops({ avoided }: Rules): string[] {
 function resets({ resetPods, resetHosts }: Rules): string[] {
   const rejects = families.flatMap(({ ip }) => [
     `ct reply ${ip} saddr @pods_${ip} ${reset}`,
-    // IPVS translates without setting the status `dnat`.
+    // Reset connections that a Service has sent to the dead node's own address. They are recognized
+    // by their different original destination, because IPVS translates without setting the status
+    // `dnat`.
     `ct reply ${ip} saddr @hosts_${ip} ct original ${ip} daddr != @hosts_${ip} ${reset}`,
   ]);
-  // A new connection to a Service's last endpoint may still succeed if it waits.
+  // SYNs are not reset. Even if the dead pod is a Service's last endpoint, a new connection may
+  // still succeed if its client keeps waiting.
   const handshakes = 'ct state new tcp flags & syn == syn return';
   return [
     ...families.flatMap(({ ip, type, has }) => [
@@ -185,7 +206,8 @@ function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
     ]),
     chain('redirected', [
       ...admissions,
-      // A lookup during a renewal can miss both the old element and the new one.
+      // The rules are repeated, because one lookup during a renewal of the set `active` can miss
+      // both the old element and the new one.
       ...admissions,
       reset,
       'counter reject',

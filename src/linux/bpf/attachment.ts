@@ -1,16 +1,18 @@
 /**
- * Keeps one of our classifiers ahead of all foreign programs on an interface. A foreign program
- * that returns TC_ACT_OK, as a CNI's does, hides the frame from every later one.
+ * Keeps one of our eBPF classifiers ahead of all foreign programs on an interface. A foreign
+ * program that returns TC_ACT_OK, as a CNI's does, hides the frame from every later one.
  *
- * The program is attached twice: to TCX (Linux 6.6), which runs first, and as a clsact filter.
- * Both outlive the agent. Without CAP_SYS_ADMIN, TCX programs have only ids, so a later agent
- * recognizes them by the filter's name or, if that has been deleted, by program-ids.ts.
+ * The program is attached twice: to the TCX hook (Linux 6.6), which runs first, and as a filter of
+ * the clsact qdisc. Both outlive the agent. Without CAP_SYS_ADMIN, the kernel shows only the ids of
+ * TCX programs. So a later agent recognizes ours by the name of the clsact filter with the same
+ * program or, if that has been deleted, by program-ids.ts.
  *
  * Programs are inserted at the front, so the relay may precede the fence until the fence is next
  * armed. That is safe because the relay checks the lease itself, and returns TC_ACT_OK only for the
  * clients' packets that it has redirected (redirect.h), or that its rules are about to reject.
  *
- * A running agent changes TCX later (tcx-pacing.ts) wherever the filter does the job until then.
+ * Changing a TCX chain is slow. So a running agent defers such a change (tcx-pacing.ts) wherever
+ * the clsact filter does the job until then.
  */
 import { defined } from '../../base/assert.ts';
 import type { Timer } from '../../base/clock.ts';
@@ -55,9 +57,12 @@ export class Attachment {
   readonly #socket: NetlinkSocket;
   /** A TCX program cannot be moved. To reorder without a gap, a second copy replaces the first. */
   readonly #copies: Program[] = [];
-  /** By interface. */
+  /** The TCX changes that have been deferred, by interface index. */
   readonly #deferred = new Map<number, { readonly isAttach: boolean; readonly timer: Timer }>();
-  /** Interfaces where a deferred change has failed. The next is made at once and reports why. */
+  /**
+   * The interfaces on which a deferred change has failed. The next change there is made at once, so
+   * that its caller gets the error.
+   */
   readonly #failed = new Set<number>();
 
   constructor(options: AttachmentOptions) {
@@ -105,11 +110,14 @@ export class Attachment {
     this.#deferred.delete(index);
   }
 
-  /** False if TCX needs no change, or one that cannot wait. */
+  /**
+   * Attaches only the clsact filter, and returns whether that will do until TCX is changed later.
+   * False if TCX needs no change, or needs one that cannot wait.
+   */
   #attachFilterOnly(index: number): boolean {
     const { filter, direction } = this.#options;
     const chain = this.#chain(index);
-    // The usual case needs no dump.
+    // Usually the program is already first in TCX, and then the filters need not be listed.
     if (this.#isCopy(chain[0] ?? null)) return false;
     const filters = listFilters(this.#socket, { index, direction });
     const isFormer = (id: number): boolean => !this.#isCopy(id) && belongsTo([filter], id, filters);
@@ -171,14 +179,20 @@ export class Attachment {
     return this.hasTcx ? this.isFirstInTcx(index) : this.isFirstInClsact(index);
   }
 
-  /** While the attachment is deferred, the filter stands in for it. */
+  /**
+   * Whether the program runs first in TCX. While attaching it there is deferred, the clsact filter
+   * counts in its place.
+   */
   isFirstInTcx(index: number): boolean {
     const chain = this.#chain(index);
     if (chain.some((id) => this.#isCopy(id))) return !this.#isPreceded(index, chain);
     return this.#deferred.get(index)?.isAttach === true && this.isFirstInClsact(index);
   }
 
-  /** Also false if a foreign TCX program can end processing before our program has run. */
+  /**
+   * Whether no foreign clsact filter precedes ours. Also false if a foreign TCX program can end
+   * processing before our program has run.
+   */
   isFirstInClsact(index: number): boolean {
     const filters = listFilters(this.#socket, { index, direction: this.#options.direction });
     return (
@@ -224,7 +238,8 @@ export const OUTRANKED_REMEDY =
 
 /** Whether a TCX program belongs to this agent or a previous one. */
 export function isOurProgram(socket: NetlinkSocket, hook: Hook, id: number): boolean {
-  // Called at each renewal, so a recorded program must not need a netlink dump.
+  // This is called at each renewal of the lease, so a program whose id is recorded must be
+  // recognized without a netlink dump.
   return recordedName(id) !== undefined || belongsTo(OUR_FILTERS, id, listFilters(socket, hook));
 }
 

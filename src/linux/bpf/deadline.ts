@@ -21,7 +21,8 @@ export class KernelDeadline {
 
   /** @param deadline on the agent's clock */
   set(deadline: Millis): void {
-    // In this order, a pause between the two reads shortens the remaining time.
+    // The kernel's clock is read first, so that a pause between the two reads can only make the
+    // deadline earlier.
     const monotonic = monotonicNow();
     const leftMs = deadline - rawNow();
     this.#store(leftMs > 0 ? (monotonic + leftMs * SLEW_FACTOR) * 1e6 : 0);

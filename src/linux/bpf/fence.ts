@@ -40,9 +40,12 @@ import {
   updateMap,
 } from './syscall.ts';
 
-/** Room for the largest spec several times: old VIPs stay fenced until they have been removed. */
+/**
+ * Leaves room for several times the largest spec, because old VIPs stay fenced until they have been
+ * removed.
+ */
 const VIPS_MAX = 4_096;
-/** Of all members, on all links that carry VIPs. */
+/** The most MACs that the fence can know, for all members on all links that carry VIPs. */
 const MACS_MAX = 256;
 
 export class EbpfFence implements HostFence {
@@ -64,8 +67,8 @@ export class EbpfFence implements HostFence {
 
   /**
    * Loads programs and maps; throws where the kernel or the capabilities do not allow it.
-   *
-   * @param beside whether the agent has another fence, which guards alone if clsact is refused
+   * @param beside whether the agent also has the nftables fence, which then guards the VIPs alone
+   *   if the kernel refuses the clsact filter
    */
   constructor({ beside = false }: { readonly beside?: boolean } = {}) {
     this.#maps = {
@@ -182,7 +185,10 @@ export class EbpfFence implements HostFence {
     return tcx + (this.#everywhere((each, index) => each.isFirstInClsact(index)) ? 1 : 0);
   }
 
-  /** Whether the VIPs may stay without any nftables table, which then need not be waited for. */
+  /**
+   * Whether this fence protects the VIPs well enough on its own, so that they need not wait for an
+   * nftables table to be installed.
+   */
   suffices(vips: readonly VipPlacement[]): boolean {
     const lines = this.lines(2);
     return lines === 2 || (lines === 1 && !hasAnyAddress(this.#socket, vips));
@@ -263,7 +269,10 @@ export class EbpfFence implements HostFence {
     this.#guardedLinks.delete(index);
   }
 
-  /** Removes a previous agent's other fences, which would block the VIPs permanently. */
+  /**
+   * Removes a previous agent's eBPF fences on other interfaces, and its nftables fence. Nothing
+   * renews those, so they would block the VIPs permanently.
+   */
   #takeOver(wanted: ReadonlySet<number>): void {
     for (const index of fencedLinks(this.#socket)) {
       if (!wanted.has(index)) removeFence(this.#socket, index);

@@ -43,7 +43,7 @@ export function recordProgramIds(dataDir: string, onError: (error: unknown) => v
   } catch (error) {
     onError(error);
   }
-  // In the background, because this thread renews the lease.
+  // The file is written in the background, because this thread also renews the lease.
   record = (id, name) => void appendFile(path, lineOf(id, name), { mode: 0o600 }).catch(onError);
 }
 

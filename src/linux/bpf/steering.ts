@@ -27,7 +27,10 @@ import {
   updateMap,
 } from './syscall.ts';
 
-/** Frontends, and the ports of their proxies. */
+/**
+ * The map's capacity. Each frontend takes one entry for its VIP and port, and one for its proxy's
+ * port.
+ */
 const ENDPOINTS_MAX = 8_192;
 const LISTENERS_MAX = ENDPOINTS_MAX * 4;
 const NOWHERE = 0;
@@ -95,10 +98,10 @@ export function createSocketSteering(): SocketSteering {
 
 /**
  * Registers a listener for connections that are steered to `port`. The kernel removes it only when
- * it is closed; until then, one that has stopped listening would shadow the others.
- *
- * @returns a function that unregisters it; null if no slot is free. It then still gets clients,
- *   because SO_REUSEPORT spreads them over all sockets of the port.
+ * it is closed. So a listener that merely stops listening must be unregistered, or it would shadow
+ * the other listeners.
+ * @returns a function that unregisters the listener; null if no slot is free. In that case the
+ *   listener still gets clients, because SO_REUSEPORT spreads them over all sockets of the port.
  * @throws KernelError
  */
 export function offerListener(listeners: Fd, port: number, listener: Fd): (() => void) | null {

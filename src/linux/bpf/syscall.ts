@@ -67,9 +67,15 @@ const BPF_F_ID = 1 << 5;
 const NAME_BYTES = 15;
 /** Programs listed per interface and direction; the kernel itself allows 64. */
 const CHAIN_MAX = 64;
-/** Interruptions other than signals (live patching, the freezer) are one-time events. */
+/**
+ * How often an interrupted load of a program is tried. Signals are blocked during a load, and other
+ * interruptions (live patching, the freezer) are one-time events, so a retry succeeds.
+ */
 const LOAD_ATTEMPTS = 50;
-/** Before Linux 6.4, a log that overflows loses its end, which states the reason. */
+/**
+ * The buffer for the verifier's log is large because, before Linux 6.4, a log that overflows loses
+ * its end, which states why the program was refused.
+ */
 const VERIFIER_LOG_BYTES = 8 * 1024 * 1024;
 const REPORTED_LOG_BYTES = 16 * 1024;
 const VERIFIER_FIGURES = /^(processed \d+ insns|verification time|stack depth|$)/;
@@ -178,7 +184,10 @@ export function preparedHasEntries(map: number, { keyBytes }: MapShape): () => b
   return () => finds(Command.mapNextKey, attributes, keep);
 }
 
-/** A missing key is common, and an error with its stack would cost more than the call. */
+/**
+ * Runs a lookup and returns whether it found the key. It does not throw for a missing key, which is
+ * common, because an error with its stack would cost more than the call.
+ */
 function finds(command: number, attributes: Buffer, keep: readonly Uint8Array[]): boolean {
   inFlight.buffers = keep;
   if (syscallBpf(syscallNumber(), command, attributes, attributes.length) >= 0) return true;

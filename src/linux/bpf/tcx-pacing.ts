@@ -1,19 +1,26 @@
 /**
- * Spaces out changes of TCX chains in a running agent. Most kernels wait for an RCU grace period in
- * each, tens of milliseconds, and hold the RTNL lock meanwhile. Another thread would not help,
- * because checking the fence at each renewal needs that lock too.
+ * Spaces out changes of TCX chains in a running agent. In each change, most kernels wait tens of
+ * milliseconds for an RCU grace period, and hold the RTNL lock meanwhile. Making the changes on
+ * another thread would not help, because the main thread needs that lock too, to check the fence at
+ * each renewal of the lease.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { queueLater } from '../../base/slices.ts';
 
-/** Longer than a heartbeat interval on `lan`. */
+/**
+ * The pause between two changes. It is longer than a heartbeat interval of the timing profile
+ * `lan`.
+ */
 const PAUSE_MS: Millis = 100;
 
 const waiting = new Set<() => void>();
 let pacing: Clock | null = null;
 let timer: Timer | null = null;
 
-/** With null, the changes that wait are made now, and later ones at once. */
+/**
+ * Starts spacing out changes by this clock. With null, pacing ends: the changes that wait are made
+ * now, and later ones at once.
+ */
 export function paceTcxChanges(clock: Clock | null): void {
   pacing = clock;
   if (clock !== null) return;
@@ -26,7 +33,7 @@ export function isTcxPaced(): boolean {
   return pacing !== null;
 }
 
-/** Only while paced. `change` must not throw. */
+/** Queues a change. Call it only while {@link isTcxPaced}. `change` must not throw. */
 export function deferTcxChange(change: () => void): Timer {
   waiting.add(change);
   schedule();

@@ -14,7 +14,10 @@ export interface ChosenFence {
   readonly reason: string;
   /** The fence's interface for the relay, or why there is none. */
   readonly gate: RelayGate | { readonly problem: string };
-  /** What the host does not support; fixed for the life of this process. */
+  /**
+   * Describes the missing eBPF fence if the host does not support it; otherwise null. This is fixed
+   * for the life of the process.
+   */
   readonly gap: Gap | null;
 }
 

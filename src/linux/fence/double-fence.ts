@@ -17,11 +17,14 @@ import { rawNow } from '../process/clock.ts';
 import { type Gap, gapOf } from './guard-gap.ts';
 import type { HostFence, Relayed } from './host-fence.ts';
 
-/** No single line is trusted alone, where the host can have more. */
+/** Where the host supports more than one line of defense, a single one is not trusted alone. */
 const LINES_WANTED = 2;
 /** nftables is retried with backoff, because a firewall may only be reloading. */
 const RETRY: BackoffOptions = { firstMs: 1_000, maxMs: 300_000 };
-/** One renewal may expire before it is checked. This many in a row are being dropped. */
+/**
+ * The nftables fence is renewed by a datagram. A single renewal may expire before it is checked,
+ * but this many missed in a row mean that something drops the datagrams.
+ */
 const RENEWALS_MISSED_MAX = 3;
 
 export class DoubleFence implements HostFence {
@@ -34,9 +37,15 @@ export class DoubleFence implements HostFence {
   #lastError: OperatingError | null = null;
   #retryAt: Millis = 0;
   readonly #retry = new Backoff(RETRY);
-  /** The VIPs on their own links, and elsewhere. */
+  /**
+   * The VIPs on their own interfaces, and on the other interfaces through which clients could reach
+   * them.
+   */
   #places: readonly [readonly VipPlacement[], readonly VipPlacement[]] = [[], []];
-  /** Renewals that did not arrive since the rules were set; null once one was seen to. */
+  /**
+   * How many renewals have failed to open the nftables fence since its rules were set; null once
+   * one has succeeded.
+   */
   #renewalsMissed: number | null = 0;
   /** The current deadline; null while closed. */
   #deadline: Millis | null = null;
@@ -70,7 +79,8 @@ export class DoubleFence implements HostFence {
   admit(relayed: Relayed): void {
     this.#ebpf.admit(relayed);
     this.#nft.admit(relayed);
-    // A broken fence is left to arm(), by when the VIPs have been released.
+    // If the fence is broken, its rules are not updated here. That is left to `arm`, which is
+    // called after the VIPs have been released.
     if (this.#lines === 0 || this.#nftError !== null || !this.intact()) return;
     this.#withNft(() => this.#armNft());
   }
@@ -98,7 +108,7 @@ export class DoubleFence implements HostFence {
   shut(): void {
     this.#deadline = null;
     this.#ebpf.shut();
-    // A table that gets no renewals closes by itself.
+    // If the nftables fence is inactive, its table gets no renewals and closes by itself.
     if (this.#nftError === null) this.#withNft(() => this.#nft.shut());
   }
 
@@ -156,7 +166,7 @@ export class DoubleFence implements HostFence {
     return this.#nftError ?? (this.#nft.isSuspended ? this.#lastError : null);
   }
 
-  /** Checks the cheap lines first, and stops at two. */
+  /** Counts the active lines of defense. Checks the cheap ones first, and stops at two. */
   #count(): number {
     const nft = this.#nftError === null && this.#nft.intact() ? 1 : 0;
     const ebpf = this.#ebpf.lines(LINES_WANTED - nft);
@@ -173,8 +183,9 @@ export class DoubleFence implements HostFence {
   }
 
   /**
-   * A host firewall may drop the agent's renewal datagrams. This fence would then block the VIP
-   * permanently.
+   * Checks that a renewal has opened the nftables fence, and throws after too many misses. A host
+   * firewall may drop the agent's renewal datagrams, and the nftables fence would then block the
+   * VIP permanently.
    */
   #expectRenewal(missed: number): void {
     this.#renewalsMissed = this.#nft.isOpen() ? null : missed + 1;
@@ -196,7 +207,10 @@ export class DoubleFence implements HostFence {
     return true;
   }
 
-  /** The eBPF fence guards alone where nftables cannot. */
+  /**
+   * Runs an action on the nftables fence. If it fails, that fence is suspended until a retry, and
+   * the eBPF fence guards the VIPs alone.
+   */
   #withNft(act: () => void): void {
     try {
       act();

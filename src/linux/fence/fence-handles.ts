@@ -1,4 +1,7 @@
-/** Lets another thread of the agent renew the fence. Everything else stays with its owner. */
+/**
+ * Lets another thread of the agent renew the fence. All other work on the fence stays with its
+ * owner, the main thread.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
@@ -25,10 +28,13 @@ export function fenceRenewer({ cells, socket }: FenceHandles): (deadline: Millis
     try {
       const before = rawNow();
       nft.open(deadline);
-      // The timeout is relative, so a pause has lengthened it. A hung owner would not correct that.
+      // The nftables timeout is relative, so if this thread paused before sending it, the fence
+      // stays open too long. Send it again, because the main thread may be hung and would not
+      // correct that.
       if (rawNow() - before > PAUSE_MS) nft.open(deadline);
     } catch (error) {
-      // A firewall blocks the datagram. The owner finds that out with its next renewal.
+      // A firewall blocks the renewal datagram. The main thread finds that out with its next
+      // renewal.
       if (!(error instanceof OperatingError)) throw error;
     }
   };

@@ -7,7 +7,10 @@ import type { NftFamily } from '../nftables/nft.ts';
 import { deleteTable } from '../nftables/removal.ts';
 import { endTableOwners, KEPT_TABLE } from '../nftables/table-owner.ts';
 
-/** The fence is in `netdev`. Older agents also had a table in `ip`. */
+/**
+ * The nftables families with a fence table. Today's is in `netdev`; older agents also had one in
+ * `ip`.
+ */
 export const NFT_FENCE_FAMILIES: readonly NftFamily[] = ['netdev', 'ip'];
 
 export { isOurProgram } from '../bpf/attachment.ts';

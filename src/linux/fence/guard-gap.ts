@@ -1,4 +1,7 @@
-/** A missing safety mechanism on this host: its consequence, cause and remedy. */
+/**
+ * Describes a gap: a safety mechanism (a guard) that is missing on this host, with its consequence,
+ * cause and remedy.
+ */
 import { describeError, OperatingError } from '../../base/errors.ts';
 
 /** `fence` is the fence as a whole; the `fence-` names are its parts. */
@@ -22,7 +25,10 @@ export interface Gap {
 const CAPABILITY_REMEDY = 'allow CAP_BPF and the bpf system call, as the packaged unit does';
 const VERIFIER_REMEDY = "boot a kernel that accepts it, such as Debian 12's, and report the error";
 
-/** For a program that failed to load. A verifier rejection is not a lack of privileges. */
+/**
+ * The gap for an eBPF program that failed to load. If the kernel's verifier rejected it, more
+ * privileges would not help, so the remedy differs.
+ */
 export function ebpfGap(guard: GuardName, follows: string, error: OperatingError): Gap {
   const byVerifier = error.code === 'fence-refused' || error.code === 'steering-refused';
   return gapOf(guard, follows, error, byVerifier ? VERIFIER_REMEDY : CAPABILITY_REMEDY);

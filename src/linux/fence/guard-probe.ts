@@ -1,6 +1,7 @@
 /**
- * Probes which guards an agent would get on this host, for `doctor`. It uses the unit's
- * capabilities, because root has more. Everything that it loads is released when the process exits.
+ * Probes which safety mechanisms (guards) an agent would get on this host, for `doctor`. It uses
+ * only the capabilities of the agent's systemd unit, because `doctor` as root has more. Everything
+ * that it loads is released when the process exits.
  */
 
 import { errorCode } from '../../base/errors.ts';

@@ -17,7 +17,10 @@ export interface HostFence extends Fence {
   problem(): string | null;
   /** Whether a change has failed in the background. The next `arm` retries it. */
   hasFailed?(): boolean;
-  /** Whether a firewall reload has brought a saved copy of the fence. `verify` replaces it. */
+  /**
+   * Whether a firewall reload has restored a copy of the fence from a saved ruleset. `verify`
+   * replaces that copy.
+   */
   hasSavedCopy?(): boolean;
   /** The guards that are currently missing or degraded. */
   gaps(): readonly Gap[];

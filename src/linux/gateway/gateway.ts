@@ -1,4 +1,7 @@
-/** Keeps the marks, the routing rules and the sysctls of the pools' gateways in step. */
+/**
+ * Sets up this host for pools that have their own gateway: the packet marks that identify a pool's
+ * traffic, the routing rules that send it through the gateway, and the sysctls that this needs.
+ */
 
 import { existsSync } from 'node:fs';
 import { describeError, errorCode } from '../../base/errors.ts';
@@ -79,7 +82,11 @@ export class LinuxGateways implements GatewayKernel {
     this.#socket = null;
   }
 
-  /** Only a router that filters ARP by its sender needs this table, and shows as silent without. */
+  /**
+   * Writes the table that clears the sender address of ARP requests (rules.ts), if the kernel
+   * supports it. Only a gateway that filters ARP by sender needs the table. Without it, such a
+   * gateway is reported as not answering.
+   */
   async #writeArp(routes: readonly GatewayRoute[]): Promise<void> {
     try {
       await this.#keepArp(gatewayScript('arp', routes));
@@ -92,13 +99,17 @@ export class LinuxGateways implements GatewayKernel {
   }
 }
 
-/** `rp_filter` finds the route through the gateway only if it uses the packet's mark. */
+/**
+ * Keeps `rp_filter` from dropping clients behind the pool's gateway. The filter finds the route
+ * through the gateway only if it uses the packet's mark, which `src_valid_mark` turns on.
+ */
 function admitRoutedClients({ interface: link, gateway, isNodeLink }: GatewayRoute): void {
   if (!existsSync(`/proc/sys/net/ipv4/conf/${link}`)) return;
   const isOn = (name: string): boolean =>
     ['all', link].some((each) => readSetting(`net/ipv4/conf/${each}/${name}`) !== '0');
   if (!isOn('rp_filter')) return;
   if (!isOn('src_valid_mark')) changeSetting(`net/ipv4/conf/${link}/src_valid_mark`, '1');
-  // With a pod behind the same link, no rule can tell a request from its reverse-path check.
+  // If pods are reached over the same link, no routing rule can tell a request from its
+  // reverse-path check, so the filter must be loose.
   if (isNodeLink) setLooseRpFilter([{ address: gateway, interface: link }]);
 }

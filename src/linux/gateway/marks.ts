@@ -1,9 +1,11 @@
 /**
- * The marks that select a pool's routing table. A packet carries one only until it has been routed.
+ * The packet marks that select a pool's routing table. A packet carries one only until it has been
+ * routed. A mark consists of a kind and the pool's slot, a number from 1 to 63.
  *
- * kube-proxy uses 0xc000, Calico and Tailscale the upper half, Cilium's rules match on 0x0f00, and
- * KubeSpan's on 0x60. Cilium's IPsec key and the CNI's portmap plugin set bits of 0x3000 too, so a
- * mark without a slot is never ours.
+ * The bits avoid those of other programs: kube-proxy uses 0xc000, Calico and Tailscale the upper
+ * half, Cilium's rules match on 0x0f00, and KubeSpan's on 0x60. Cilium's IPsec key and the CNI's
+ * portmap plugin set bits of 0x3000 too, which hold our kind, so a mark without a slot is never
+ * ours.
  */
 
 /** The conntrack mark of the connections that arrived on their pool's interface. */
@@ -26,12 +28,15 @@ export function markOf(kind: MarkKind, slot: number): number {
 
 export const hex = (value: number): string => `0x${(value >>> 0).toString(16)}`;
 
-/** An nftables statement that keeps the bits of other programs. */
+/** An nftables statement that sets our mark, and keeps the bits of other programs. */
 export function setMark(kind: MarkKind, slot: number, mask = MARK_MASK): string {
   return `meta mark set meta mark & ${hex(~mask)} | ${hex(markOf(kind, slot))}`;
 }
 
-/** After an upgrade, the egress table of 0.7.0 stays until the agent has taken its VIPs over. */
+/**
+ * An nftables rule that converts the egress mark of 0.7.0 into today's. After an upgrade, that
+ * version's egress table stays, and sets its mark, until the agent has taken its VIPs over.
+ */
 export function convertOldEgressMark(slot: number): string {
   const mask = 0x30ff;
   return `meta mark & ${hex(mask)} == ${hex(0x1080 | slot)} ${setMark('egress', slot, mask)}`;

@@ -45,7 +45,10 @@ interface Route {
 
 export interface PolicyChange {
   readonly facts: readonly RouteFacts[];
-  /** Call once no packet gets their marks. Returns whether any rule or route was left over. */
+  /**
+   * Deletes the routing rules that are no longer wanted. Call it once no packet gets their marks.
+   * Returns whether any rule or route was left over.
+   */
   removeStaleRules(): boolean;
 }
 
@@ -111,7 +114,8 @@ const routeKey = ({ family, table, to, index, gateway }: Route): string =>
 function routesOf(socket: NetlinkSocket, route: GatewayRoute): readonly Route[] {
   const { family, index, gateway } = route;
   const common = { family, index, table: FIRST_TABLE + route.slot };
-  // A host without an address on the link may have a route to its subnet.
+  // Even without an address on the link, the host may have a direct route to the subnet of the
+  // gateway or the pool. Such routes are copied into the pool's table.
   const routed = [gateway, route.ranges[0]?.split('-')[0] ?? gateway].flatMap((address) => {
     const found = address.startsWith('fe80:') ? null : routeTo(socket, bytesOf(address), null);
     const isOnLink = found?.index === index && found.gateway === null && found.prefixLength > 0;

@@ -3,23 +3,29 @@ import type { GatewayRoute } from '../../vip/gateway.ts';
 import type { ListedRule, RoutingRule } from '../netlink/routing-rules.ts';
 import { hex, MARK_MASK, type MarkKind, markKinds, markOf } from './marks.ts';
 
-/** Ours have this priority and the next three: after the `local` table, and before Tailscale. */
+/**
+ * Our rules have this priority and the next three, which puts them after the rule for the `local`
+ * table, and before Tailscale's rules.
+ */
 const FIRST_PRIORITY = 4_800;
 const LAST_PRIORITY = FIRST_PRIORITY + 3;
 const MAIN_PRIORITY = 32_766;
-/** Plus the slot. */
+/** A pool's routing table has this number plus the pool's slot (marks.ts). */
 export const FIRST_TABLE = 18_500;
-/** The only protocol that systemd-networkd does not remove when it reconfigures a link. */
+/**
+ * Our rules and routes claim this protocol, because systemd-networkd removes those of any other
+ * protocol when it reconfigures a link.
+ */
 export const RTPROT_KERNEL = 2;
 const RT_TABLE_MAIN = 254;
-/** For each gateway. */
+/** The most rules of other programs that are copied for each gateway's egress traffic. */
 const MAX_COPIES = 16;
 
 export function isOurs({ priority, protocol }: RoutingRule): boolean {
   return priority >= FIRST_PRIORITY && priority <= LAST_PRIORITY && protocol === RTPROT_KERNEL;
 }
 
-/** In the order in which they must be added. */
+/** The rules for one gateway, in the order in which they must be added. */
 export function rulesOf(route: GatewayRoute, foreign: readonly ListedRule[]): RoutingRule[] {
   const { family, slot } = route;
   const table = FIRST_TABLE + slot;
@@ -38,13 +44,16 @@ export function rulesOf(route: GatewayRoute, foreign: readonly ListedRule[]): Ro
   });
   const skipped = foreign.filter((it) => it.family === family && isSkippedByEgress(it));
   return [
-    // The target of the next rule, which does nothing.
+    // This rule does nothing. It only gives the `goto` of the next rule a target.
     rule(3, null, {}),
-    // A request skips the table. Its reverse-path check has the pod's interface as `iif`.
+    // A request that arrives on the pool's interface skips the pool's table. Its reverse-path check
+    // has the pod's interface as `iif`, so that check does reach the table, by the next rule.
     rule(0, 'request', { iif: route.interface, goto: LAST_PRIORITY }),
     rule(2, 'request', { table }),
     rule(1, 'reply', { table }),
-    // Egress takes all routes of the host, such as those in a VPN's table, but no default route.
+    // Traffic that pods send out still follows all of the host's routes, such as those in a VPN's
+    // table, except default routes. So the other programs' rules are copied ahead of the pool's
+    // table.
     ...skipped
       .slice(0, MAX_COPIES)
       .map(({ from, to, iif, table, skipsDefaultRoute }) =>
@@ -55,7 +64,10 @@ export function rulesOf(route: GatewayRoute, foreign: readonly ListedRule[]): Ro
   ];
 }
 
-/** Whether it comes after ours, and selects a table for packets that have no mark. */
+/**
+ * Whether egress traffic would miss this rule of another program: the rule comes after ours, and
+ * selects a table for packets that have no mark.
+ */
 function isSkippedByEgress(rule: ListedRule): boolean {
   const { priority, table, isInverted, from, to, iif } = rule;
   if (priority < LAST_PRIORITY || priority >= MAIN_PRIORITY) return false;
@@ -66,7 +78,7 @@ function isSkippedByEgress(rule: ListedRule): boolean {
 /** Describes the first rule that treats the pool's packets differently because of our marks. */
 export function clashOf(route: GatewayRoute, foreign: readonly ListedRule[]): string | null {
   const clash = foreign.find((rule) => {
-    // Only requests get past our rules.
+    // Our rules route all marked packets except requests, so only requests reach a later rule.
     const kinds: readonly MarkKind[] = rule.priority < LAST_PRIORITY ? markKinds : ['request'];
     return (
       rule.family === route.family &&

@@ -1,7 +1,9 @@
 /**
- * The nftables tables that mark the packets of pools with a gateway. Pure.
+ * The nftables tables that mark the packets of pools with a gateway, so that routing rules can send
+ * them through that gateway. Pure.
  *
- * `ip rule from VIP` cannot do this: a reply is routed while it still has the pod's address.
+ * A plain `ip rule from VIP` would not work, because a reply is routed while it still has the pod's
+ * address.
  */
 import type { GatewayRoute } from '../../vip/gateway.ts';
 import { nftInterface, oneOf, replaceTable, TABLE } from '../nftables/nft.ts';
@@ -21,12 +23,15 @@ import {
 export const GATEWAY_TABLE = `${TABLE}_gateway`;
 /** After conntrack (-200), and before DNAT (-100) and the reverse-path checks of firewalls. */
 const REQUEST_PRIORITY = -190;
-/** After those checks, which would look for a pod in the pool's table. */
+/**
+ * After the firewalls' reverse-path checks. With the mark set, those would look for the route to
+ * the pod in the pool's table.
+ */
 const REPLY_PRIORITY = 1_000;
-/** Before IPVS, which routes a request again. */
+/** The mark is removed before IPVS, which routes a request again. */
 const INPUT_PRIORITY = -190;
 const OUTPUT_PRIORITY = -140;
-/** Before a tunnel, whose outer packet would be routed by the same mark. */
+/** The mark is removed before a tunnel, whose outer packet would otherwise be routed by it. */
 const POSTROUTING_PRIORITY = -190;
 
 type Chain = readonly [name: string, hook: string, rules: readonly string[]];
@@ -60,7 +65,8 @@ function marking(routes: readonly GatewayRoute[]): readonly Chain[] {
       'record',
       '',
       [
-        // The Service probe bypasses the gateway, which would drop a reply without a request.
+        // The members' own probe of a Service does not come through the gateway, which would drop a
+        // reply whose request it has not seen. So the probe's connection gets no conntrack mark.
         `ip ttl ${PROBE_TTL} ${isProbe} accept`,
         `ip6 hoplimit ${PROBE_TTL} ${isProbe} accept`,
         `ct direction original ct mark set ct mark | ${bit}`,

@@ -3,18 +3,24 @@ import type { LinkRow } from '../netlink/rtnetlink.ts';
 
 /** BOND_MODE_TLB and BOND_MODE_ALB of linux/if_bonding.h. */
 const modeNames: Readonly<Record<number, string>> = { 5: 'balance-tlb', 6: 'balance-alb' };
-/** A bridge on a VLAN of a bond is three deep. */
+/** How many layers of interfaces are searched. A bridge on a VLAN of a bond is three deep. */
 const MAX_DEPTH = 4;
 
 export const BOND_REMEDY = 'use the bond mode 802.3ad or active-backup';
 
-/** Describes such a bond if it is this interface or lies below it. Otherwise null. */
+/**
+ * Describes a bond that sends from its ports' MACs, if the interface `name` is one or is stacked on
+ * one. Otherwise null.
+ */
 export function bondWithPortMacs(name: string, links: readonly LinkRow[]): string | null {
   const bond = findBond(name, links);
   return bond && `${bond.name} is a ${modeNames[bond.bondMode ?? 0]} bond`;
 }
 
-/** The MACs of such a bond's ports. It answers ARP requests with any of them. */
+/**
+ * The MACs of the ports of the bond that {@link bondWithPortMacs} finds. That bond answers ARP
+ * requests with any of them.
+ */
 export function portMacsBelow(name: string, links: readonly LinkRow[]): string[] {
   const bond = findBond(name, links);
   return links.flatMap(({ master, mac }) => (master === bond?.index && mac) || []);
@@ -33,7 +39,7 @@ function findBond(name: string, links: readonly LinkRow[]): LinkRow | null {
   return null;
 }
 
-/** Whether the host has such a bond at all. */
+/** Whether the host has any bond that sends from its ports' MACs. */
 export function hasBondWithPortMacs(links: readonly LinkRow[]): boolean {
   return links.some(({ bondMode = 0 }) => bondMode in modeNames);
 }

@@ -31,8 +31,9 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
 }
 
 /**
- * The same for an IPv4 subnet that is routed through one of these nodes, as their pods' are. If the
- * nodes are known only by IPv6 addresses, any gateway but that of a default route counts as a node.
+ * Like {@link bridgeInTheWay}, but for the pods on other nodes. It looks at an IPv4 subnet that is
+ * routed through one of `nodes`, as a node's pod subnet is. If the nodes are known only by IPv6
+ * addresses, any gateway but that of a default route counts as a node.
  */
 export function bridgeBeforePods(nodes: readonly string[]): string | null {
   const dotted = (hex = ''): string => Buffer.from(hex, 'hex').reverse().join('.');
@@ -49,11 +50,15 @@ export function bridgeBeforePods(nodes: readonly string[]): string | null {
   const route = routes.find(({ subnet, gateway }) => subnet !== ANY && isNode(gateway));
   if (route === undefined) return null;
   using socket = new NetlinkSocket(NETLINK_ROUTE);
-  // Not the gateway's link: an IP-in-IP route names the node too, but leaves through a tunnel.
+  // Ask about the link to the subnet, not the link to its gateway. An IP-in-IP route also names the
+  // node as its gateway, but leaves through a tunnel.
   return bridgeInTheWay(socket, route.subnet);
 }
 
-/** For all bridges of this namespace; without br_netfilter there is no such file. */
+/**
+ * Whether the sysctl turns filtering on for all bridges of this namespace. Without br_netfilter,
+ * its file does not exist.
+ */
 function isSet(family: IpFamily): boolean {
   try {
     return readFileSync(`/proc/sys/net/bridge/${SETTING[family]}`, 'utf8').trim() !== '0';

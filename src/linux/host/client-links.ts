@@ -10,10 +10,11 @@ export interface ClientLink {
 }
 
 /**
- * All but loopback and the host's ends of pod interfaces. Linux accepts packets for a VIP on any
- * interface, so a rule for a second NIC or a VPN restricts clients too.
- *
- * @param vipLinks the VIPs' interfaces, which in a container can be veths without an address
+ * Returns all interfaces except loopback and the host's ends of pod interfaces. Linux accepts
+ * packets for a VIP on any interface, so a firewall rule for a second NIC or a VPN affects the
+ * VIP's clients too.
+ * @param vipLinks the VIPs' interfaces. They are always included, although in a container they can
+ *   be veths without an address, like pod interfaces.
  */
 export function clientLinks(
   socket: NetlinkSocket,

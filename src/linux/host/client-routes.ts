@@ -34,9 +34,12 @@ import type { NetlinkSocket } from '../netlink/socket.ts';
 /** linux/rtnetlink.h */
 const RTA_SRC = 2;
 const RTA_IIF = 3;
-/** EXDEV, and EINVAL of newer kernels. */
+/** The errors of a route lookup that `rp_filter` rejects: EXDEV, or EINVAL in newer kernels. */
 const REFUSALS_OF_RP_FILTER: readonly number[] = [18, Errno.EINVAL];
-/** The limit for a source-based table. Only a router has larger ones. */
+/**
+ * At most this many routes are checked in each table that a rule selects by source address. Only a
+ * router has larger tables.
+ */
 const ROUTES_MAX = 64;
 const BACKENDS_PER_TURN = 16;
 
@@ -66,7 +69,7 @@ export async function detour(
   for (const client of await clientsOf(socket, family, addresses)) {
     const asked = lookUp(socket, { from: source, to: client, by });
     const [way] = asked.hops;
-    // This client has no return route on any data path.
+    // This host has no route back to this client, so no other data path would serve it either.
     if (way === undefined) continue;
     for (const [index, backend] of backends.map((address) => parseIp(address)).entries()) {
       if (index % BACKENDS_PER_TURN === 0) await nextTurn();
@@ -127,7 +130,10 @@ function nameOf(index: number): string {
   return interfaceName(index) ?? `interface ${index}`;
 }
 
-/** IPv4 forwarding is per interface, and network managers set it. For IPv6 it is global. */
+/**
+ * Whether IPv4 forwarding is on for this interface. It is set per interface, and network managers
+ * change it. For IPv6 it is global.
+ */
 function passesOn(link: string): boolean {
   try {
     return readFileSync(`/proc/sys/net/ipv4/conf/${link}/forwarding`, 'utf8').trim() !== '0';
@@ -175,7 +181,10 @@ function lookUp(
   }
 }
 
-/** An arbitrary client, a neighbor on each subnet, and a client for each source-based route. */
+/**
+ * The sample clients to check: an arbitrary one, a neighbor on each subnet, and one for each route
+ * in a table that a rule selects by source address.
+ */
 async function clientsOf(
   socket: NetlinkSocket,
   family: IpFamily,
