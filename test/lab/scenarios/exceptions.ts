@@ -95,7 +95,7 @@ export const exceptions: readonly Exception[] = [
       cuts.some((kind) => kind && faultsBefore(violation, history, kind, RECONNECT_MS).length > 0),
   },
   {
-    name: 'An agent that was killed while a Service was spread does not see adopted VIPs at first',
+    name: 'After an agent is killed while a Service is spread, the next one misses adopted VIPs at first',
     rules: [2],
     limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: (violation, history) => {
@@ -120,13 +120,13 @@ export const exceptions: readonly Exception[] = [
     applies: reportsOnlyEmptyPorts,
   },
   {
-    name: 'A VIP that a member with an unwritable disk keeps counts as moving for one grant',
+    name: 'A member with an unwritable disk still serves its VIPs, but they count as moving for one grant',
     rules: [2],
     limit: 'docs/reference/known-issues.md#a-vip-that-works-is-shown-without-a-holder',
     applies: reportsOnlyUnconfirmedMoves,
   },
   {
-    name: 'For one grant after a lost quorum, the VIPs of such an agent count as held',
+    name: 'If a spreading agent was killed, its VIPs count as held for one grant once the quorum returns',
     rules: [1],
     limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: ({ client, sample, at }, history) => {
@@ -141,7 +141,7 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
-    name: 'A Service needs an undrained member on a Node, with `Local` on one of its pods',
+    name: 'A VIP needs an undrained member on a Node; with `Local`, that Node must have one of the pods',
     rules: [3, 4, 6, 7],
     limit: 'docs/guides/service-failover.md#which-member-holds-a-vip',
     applies: (violation, history) =>
@@ -291,7 +291,7 @@ export const exceptions: readonly Exception[] = [
       !acceptorsOf(violation, history).has(violation.server ?? ''),
   },
   {
-    name: 'A host that is reset after a planned move gets its former connections until its agent runs',
+    name: 'If a former holder reboots after a planned move, its old connections hang until its agent runs',
     rules: [12],
     limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
     applies: (violation, history) =>
@@ -303,7 +303,7 @@ export const exceptions: readonly Exception[] = [
       }),
   },
   {
-    name: 'An earlier holder without a pod drops the connections of a failed one, while it has its own',
+    name: 'The connections of a failed holder hang if they are passed on to a former holder without a pod',
     rules: [12],
     limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
     applies: (violation, history) =>
