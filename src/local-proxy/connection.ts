@@ -7,11 +7,17 @@ import { connect, type Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import type { KnownServer, ServerPool } from './server-pool.ts';
 
-/** On a LAN, a live server accepts within a millisecond. */
+/**
+ * How long to wait for a server to accept the connection. On a LAN, a live server does so within a
+ * millisecond.
+ */
 const CONNECT_MS: Millis = 1_000;
-/** A busy server is slow to handshake. The last candidate has no time limit. */
+/**
+ * How long to wait for a server's first bytes before trying the next server. It is generous,
+ * because a busy server is slow to handshake. The last server has no time limit.
+ */
 const GREET_MS: Millis = 3_000;
-/** A ClientHello is much smaller. */
+/** The most client data that is kept for a replay. A ClientHello is much smaller. */
 const MAX_HELD_BYTES = 16 * 1024;
 /** First byte of a TLS record that carries a handshake (RFC 8446 5.1). */
 const TLS_HANDSHAKE = 0x16;

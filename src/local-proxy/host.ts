@@ -1,4 +1,7 @@
-/** What the local proxy uses of the operating system. Other systems than Linux do without it. */
+/**
+ * The operating system's functions that the local proxy uses. On systems other than Linux, they do
+ * nothing.
+ */
 import type { Socket } from 'node:net';
 import type { Millis } from '../base/clock.ts';
 
@@ -14,7 +17,7 @@ export async function loadHost(notifySocket: string | null): Promise<LocalHost> 
   if (process.platform !== 'linux') {
     return { notifier: null, giveUpAfter: () => undefined, releaseProgram: () => undefined };
   }
-  // These modules bind libc when they are loaded.
+  // These modules are imported only on Linux, because they bind its C library when they are loaded.
   const { releaseProgram } = await import('../linux/process/resident.ts');
   const { createNotifier } = await import('../linux/process/systemd.ts');
   const { giveUpAfter } = await import('../linux/sockets/tcp-options.ts');

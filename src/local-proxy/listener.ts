@@ -16,11 +16,17 @@ import { type KnownServer, ServerPool } from './server-pool.ts';
 import { type LocalSettings, servedHere } from './settings.ts';
 import type { LocalStatus } from './status.ts';
 
-/** Between requests, the member pushes changes; one of an older version does not. */
+/**
+ * How often the members are asked for the list of servers. Between requests, the member that
+ * answered pushes changes, unless it runs an older version.
+ */
 const ASK_EVERY_MS: Millis = 60_000;
 /** Rate-limits the refreshes that failed client connections trigger. */
 const ASK_AT_MOST_EVERY_MS: Millis = 10_000;
-/** Spreads the reconnects of all workers after their member has gone. */
+/**
+ * When the member that pushes changes goes away, this host asks again after a random delay up to
+ * this, so that the workers do not all reconnect at once.
+ */
 const REWATCH_WITHIN_MS: Millis = 5_000;
 const RESET_BATCH = 20;
 const RESET_EVERY_MS: Millis = 500;
@@ -56,7 +62,10 @@ export class Listener {
   #nextProbe: Timer | null = null;
   #nextReset: Timer | null = null;
   #watch: AbortController | null = null;
-  /** Applies one list after the other to the disk and the firewall. */
+  /**
+   * A queue that applies each received list in turn: it stores the list on disk, and updates the
+   * nftables rules that redirect the VIPs.
+   */
   #applied: Promise<void> = Promise.resolve();
   #isClosed = false;
 
@@ -118,7 +127,10 @@ export class Listener {
     };
   }
 
-  /** Stops following the members; resolves when the firewall is no longer being changed. */
+  /**
+   * Stops asking the members for updates. Resolves when no change of the nftables rules is in
+   * progress any more.
+   */
   async unsubscribe(): Promise<void> {
     this.#isClosed = true;
     this.#nextAsk?.cancel();
@@ -143,7 +155,7 @@ export class Listener {
     const onFailure = (server: KnownServer): void => this.#failed(server);
     void lead(client, { clock, pool, tune, onFailure }).then((isServed) => {
       if (isServed) return;
-      // All known servers may have been replaced.
+      // No server responded. All known ones may have been replaced, so ask for a new list.
       if (clock.now() - this.#askedAt >= ASK_AT_MOST_EVERY_MS) this.refresh();
     });
   }
@@ -185,7 +197,8 @@ export class Listener {
       this.#receive(await ask([...members], watch));
     } catch (error) {
       this.#report(error);
-      // The firewall may have been flushed since.
+      // Install the rules that redirect the VIPs again even without a new list, because another
+      // program may have flushed them.
       await this.#catchVips();
     }
     former?.abort();
@@ -221,7 +234,11 @@ export class Listener {
     this.#problem = why;
   }
 
-  /** Only a list fresh from a member starts this: a stored verdict may be outdated. */
+  /**
+   * Resets, in batches, the connections to the servers that the list marks as `resetting`, because
+   * they have stayed broken. Only a list that has just come from a member starts this, because the
+   * marks in a stored list may be outdated.
+   */
   #resetBroken(): void {
     const { clock, log } = this.#ports;
     const batch = this.#servers.ports

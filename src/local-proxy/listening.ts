@@ -2,7 +2,10 @@
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net';
 import { errorCode, OperatingError } from '../base/errors.ts';
 
-/** Per port. A host typically has a few dozen, and each uses two file descriptors. */
+/**
+ * The limit for each port. A host typically has a few dozen connections, and each uses two file
+ * descriptors.
+ */
 const MAX_CONNECTIONS = 1_000;
 
 /** Queues clients while this process is starved of CPU. The kernel caps it at somaxconn. */

@@ -1,7 +1,7 @@
 /**
- * A separate entry point for `holdfast local run [--data-dir DIR]`: bundled with the other
- * commands, the listener would need twice the memory. The launcher uses it for exactly these
- * arguments.
+ * A separate entry point for `holdfast local run [--data-dir DIR]`. If the local proxy were bundled
+ * with the other commands, it would need twice the memory. The launcher, bin/holdfast, uses this
+ * entry point only for exactly these arguments.
  */
 import { describeError } from '../base/errors.ts';
 import { readEnvironment } from '../config/env.ts';

@@ -1,4 +1,4 @@
-/** The composition root of the listener. Runs it until a termination signal arrives. */
+/** Assembles the local proxy from its parts, and runs it until a termination signal arrives. */
 import { rm } from 'node:fs/promises';
 import { type Clock, type Millis, systemClock } from '../base/clock.ts';
 import { type Fields, logLine } from '../base/log-line.ts';
@@ -14,7 +14,10 @@ import { readServers, readSettings, writeWhole } from './settings.ts';
 
 /** A server that sends no TCP ACK for this long is dead; a busy one still acknowledges. */
 const SILENCE_MS: Millis = 15_000;
-/** Releases startup memory soon, at negligible cost. */
+/**
+ * How often the program's unused pages are returned to the kernel, which costs almost nothing. The
+ * first release comes early, to free what only the startup needed.
+ */
 const RELEASE_EVERY_MS: Millis = 60_000;
 const FIRST_RELEASE_MS: Millis = 5_000;
 
@@ -35,7 +38,8 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
       caHash = servers.caHash;
       log(clock, 'info', 'local.ca-changed', { caHash });
     }
-    // Stored with the list, because the service cannot write its settings.
+    // A CA hash that differs from the configured one is stored with the server list, because the
+    // running service cannot write its settings file.
     return caHash === settings.caHash ? servers : { ...servers, caHash };
   };
   const listener = new Listener(settings, stored, {
@@ -64,11 +68,12 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   });
   process.on('SIGHUP', () => listener.refresh());
   await listener.start();
-  // A named pipe ends with its process.
+  // Remove a socket file that an earlier run has left. Windows uses a named pipe instead, which
+  // disappears with its process.
   if (process.platform !== 'win32') await rm(paths.socket, { force: true });
   const discovery = await listenAt({ path: paths.socket }, async (socket) => {
     socket.on('error', () => undefined);
-    // A named pipe cannot be half closed.
+    // Destroy the socket after the reply, because a named pipe on Windows cannot be half closed.
     socket.end(JSON.stringify({ ...(await listener.status()), caHash }), () => socket.destroy());
   });
   notifier?.ready();

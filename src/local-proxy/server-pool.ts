@@ -34,7 +34,8 @@ export class ServerPool {
     this.#servers = servers.map(({ address, port, draining, ready }) => {
       const known = this.#servers.find((each) => each.address === address && each.port === port);
       if (known === undefined) {
-        // Many hosts learn the same list, and must not all begin with its first server.
+        // A new server gets a random `turn`. Many hosts learn the same list, and must not all begin
+        // with its first server.
         return {
           address,
           port,
@@ -61,7 +62,10 @@ export class ServerPool {
     );
   }
 
-  /** The connections to servers marked for reset, provided this host reaches a ready one. */
+  /**
+   * The reset functions of the connections to the servers that `verdicts` marks as `resetting`.
+   * Empty unless this host can reach a ready server, to which the clients could reconnect.
+   */
   toReset(verdicts: readonly ApiServer[]): readonly (() => void)[] {
     if (!this.#servers.some(({ ready, failed }) => ready && !failed)) return [];
     const broken = verdicts.filter(({ resetting }) => resetting === true);

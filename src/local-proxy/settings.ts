@@ -14,7 +14,7 @@ export interface LocalSettings {
   readonly members: readonly string[];
   readonly token: string;
   readonly caHash: string;
-  /** Each is served on loopback, as on the VIP. */
+  /** The VIP's ports that the local proxy serves, each under the same number on loopback. */
   readonly ports: readonly number[];
   /** Also redirects this host's connections to the VIP to the listener. */
   readonly catchVip: boolean;

@@ -1,4 +1,7 @@
-/** The load balancing of an old tool, in a form that is common to all readers. */
+/**
+ * The configuration of the load balancer that Holdfast replaces, such as HAProxy or nginx, in a
+ * form that the parsers of all their formats share.
+ */
 import { isHostName } from '../base/host-name.ts';
 import { canonicalIp, type IpFamily, ipFamily } from '../base/ip.ts';
 import { blocker, note, type Place, type Remark, wholeNumber } from './source.ts';
@@ -21,14 +24,14 @@ export interface OldCheck {
   readonly rise: number;
   readonly fall: number;
   readonly timeoutMs?: number;
-  /** Absent: each server's own port. */
+  /** The port to check. If it is absent, each server is checked on its own port. */
   readonly port?: number;
   /** Whether probes start with a PROXY header; absent if the frontend sends none. */
   readonly proxyProtocol?: boolean;
 }
 
 export interface Listener {
-  /** Null: every address of the host, of these families. */
+  /** Null if it listens on every address of the host that belongs to one of `families`. */
   readonly address: string | null;
   readonly families: readonly IpFamily[];
   readonly port: number;
@@ -60,19 +63,22 @@ export interface Unmigrated extends Place {
 
 export interface OldBalancer {
   readonly frontends: readonly OldFrontend[];
-  /** Labels of everything that the old load balancer must keep running for. */
+  /**
+   * The labels of the sections that are not migrated. The old load balancer must keep running for
+   * them.
+   */
   readonly left: readonly string[];
   readonly unmigrated?: readonly Unmigrated[];
-  /** The ports of its own status pages. */
+  /** The ports of the old load balancer's own status pages. */
   readonly statusPorts?: readonly number[];
   readonly remarks: readonly Remark[];
 }
 
 /** Collects the findings about one frontend. */
 export class Findings {
-  /** Apply if the frontend is migrated. */
+  /** The remarks to report if the frontend is migrated. */
   readonly remarks: Remark[] = [];
-  /** Why it cannot be migrated. */
+  /** The reasons why the frontend cannot be migrated. */
   readonly obstacles: Remark[] = [];
   readonly label: string;
 
@@ -139,7 +145,7 @@ export function isCheckPath(path: string): boolean {
   return /^\/[\x21-\x7e]{0,255}$/.test(path);
 }
 
-/** Limits a duration to the range of the spec. */
+/** Limits a health check's duration to the range that Holdfast's spec allows. */
 export function checkDuration(ms: number): number {
   return Math.min(3_600_000, Math.max(10, Math.round(ms)));
 }
@@ -164,7 +170,8 @@ function isSameProbe(left: OldCheck, right: OldCheck): boolean {
 }
 
 /**
- * A frontend has one health check: that of its first checked server.
+ * Chooses the health check for a frontend. The old tool may check each server differently, but a
+ * Holdfast frontend has only one check, so that of the first checked server is used.
  *
  * @param onConflict called for each server that is probed in another way
  */

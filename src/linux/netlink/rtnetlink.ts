@@ -246,8 +246,8 @@ export function lookUpRoute(
 const NO_ROUTE = [Errno.ENETUNREACH, Errno.EHOSTUNREACH, Errno.EACCES, Errno.EINVAL, Errno.ENODEV];
 
 /**
- * Decodes RTM_NEWROUTE. Of several next hops, prefers the one on interface `index`, and otherwise
- * takes the first.
+ * Decodes RTM_NEWROUTE. Of several next hops, takes the one on interface `index`, or the first if
+ * `index` is null. Returns null if there is no such hop.
  */
 export function decodeRoute(bytes: Buffer, index: number | null): RouteRow | null {
   const hop = decodeHops(bytes).find((each) => index === null || each.index === index);

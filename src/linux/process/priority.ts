@@ -28,7 +28,8 @@ const SCHED_RESET_ON_FORK = 0x40000000;
  */
 const PRIORITY = 10;
 /**
- * The standby thread, which steps in when the main thread is held up, must be able to preempt it.
+ * The standby thread, which helps to renew the lease while the main thread is busy, must be able to
+ * preempt the main thread.
  */
 const STANDBY_PRIORITY = PRIORITY + 1;
 /** The file I/O threads run below the main thread. */

@@ -28,7 +28,10 @@ export function formerRelay(): Relayed {
   };
 }
 
-/** Null if the table cannot be read. Those connections then stall briefly. */
+/**
+ * Reads the relay's table with nft. Null if that fails, in which case the local backend's
+ * connections stall until the cluster state is loaded.
+ */
 function listed(): Listing | null {
   const argv = ['--json', 'list', 'table', 'inet', RELAY_TABLE];
   const { status, stdout } = spawnSync('nft', argv, { encoding: 'utf8' });

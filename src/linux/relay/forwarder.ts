@@ -1,7 +1,9 @@
 /**
  * The `relay` data path: members reply directly to the VIP's clients, so connections survive a
- * failover. The eBPF program forwards packets between members. The nftables rules deliver them to
- * the local backend, and balance local clients. Both keep working without an agent.
+ * failover. The holder's eBPF program *offers* each packet to one member after another, in an
+ * *order* that the connection's hash selects. A member accepts the packet if its backend serves the
+ * connection, and otherwise returns it. The nftables rules deliver accepted packets to the local
+ * backend, and balance local clients. The program and the rules keep working without an agent.
  */
 import { type Millis, systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -32,12 +34,17 @@ interface OrderedMember {
 
 type Orders = readonly (readonly number[])[];
 
-/** For each slot, the members' positions in the order in which they are offered a packet. */
+/**
+ * Computes an order for each slot, where a slot is a bucket of the connection hash. An order lists
+ * positions in `members`, in the sequence in which those members are offered a packet.
+ */
 export type OrdersOf = (members: readonly OrderedMember[], slots: number) => Orders;
 
 export interface RelayDeps {
   readonly log: Logger;
-  /** The fence's map with the deadline; or why there is none. */
+  /**
+   * The eBPF fence's map, which holds the lease's deadline; or the reason why there is no such map.
+   */
   readonly cells: Fd | { readonly problem: string };
   readonly slots: SlotsOf;
   /** Maintains the relay's table; by default in this process. */
@@ -47,7 +54,10 @@ export interface RelayDeps {
   readonly carries: (vip: string) => boolean;
 }
 
-/** A network manager removes the host's address for a moment when it reconfigures the link. */
+/**
+ * How long a local backend keeps its connections after its address has left this host. A network
+ * manager removes the address for a moment when it reconfigures the link.
+ */
 const KEEP_ADDRESS_MS: Millis = 5_000;
 
 export class RelayForwarder implements Forwarder {
@@ -71,7 +81,10 @@ export class RelayForwarder implements Forwarder {
   /** Since when the address of a local backend has been missing from this host. */
   #missingSince: ReadonlyMap<string, Millis> = new Map();
   #isFirst = true;
-  /** Orders by member list. They are cached because computing one takes a heartbeat interval. */
+  /**
+   * The computed orders, by member list. They are cached because computing those of one list takes
+   * about as long as the interval between two Raft heartbeats.
+   */
   #orders: ReadonlyMap<string, Orders> = new Map();
 
   constructor(deps: RelayDeps) {
@@ -84,7 +97,10 @@ export class RelayForwarder implements Forwarder {
     return 'problem' in relay ? relay.problem : this.#rules.unavailable();
   }
 
-  /** A frontend without a plan keeps its connections, unless its VIP has left the cluster. */
+  /**
+   * Installs these plans. A frontend that is missing from `plans` keeps its established
+   * connections, unless this host can no longer hold its VIP.
+   */
   async set(plans: readonly ForwardPlan[]): Promise<void> {
     if (plans.length === 0 && this.#relay === null) return this.#removeLeftovers();
     const relay = this.#load();
@@ -100,8 +116,9 @@ export class RelayForwarder implements Forwarder {
     const takesOver = this.#isFirst && tableExists('inet', RELAY_TABLE);
     const hasRules = takesOver || [...wanted.keys()].every((key) => this.#declared.has(key));
     this.#plans = wanted;
-    // The program needs rules that deliver its packets, and a previous agent's rules will do. That
-    // agent's program is replaced early because it cannot see this agent's lease.
+    // The program may be configured only once there are rules that deliver its packets. A previous
+    // agent's rules will do. In that case the program is configured first, because the previous
+    // agent's program cannot see this agent's lease and must be replaced early.
     if (takesOver) await this.#adoptRemapped(relay);
     if (hasRules) await this.#declare(relay);
     // The previous program may have accepted more connections during the first listing.
@@ -120,8 +137,10 @@ export class RelayForwarder implements Forwarder {
   }
 
   /**
-   * A member's next agent will not relay a frontend that has left the relay. It would drop the
-   * packets that it should return, as a dead host does, and their clients would never be reset.
+   * Called when the agent of the member at `address` is lost. For frontends that have moved to
+   * another data path, this stops offering packets to that member, because its next agent will not
+   * relay them. The member would drop the packets that it should return, as a dead host does, and
+   * their clients would never be reset. Returns whether any plan changed.
    */
   agentLost(address: string): boolean {
     const isLost = (member: RelayMember): boolean => member.alive && member.address === address;
@@ -173,7 +192,10 @@ export class RelayForwarder implements Forwarder {
     this.#refusing = new Set(plans.filter(refusesClients).map(keyOf));
   }
 
-  /** Recovers from conntrack what the previous program kept in its map `remapped`. */
+  /**
+   * Rebuilds the map `remapped` from conntrack, because the previous program's map is lost. It
+   * lists the local backend's connections whose source port conntrack has changed.
+   */
   async #adoptRemapped(relay: Relay): Promise<void> {
     await this.#visitConnections(this.#plans, ({ client, to, answers, returnsTo, state }) => {
       if (state !== 'open' || returnsTo.port === client.port) return;
@@ -182,7 +204,11 @@ export class RelayForwarder implements Forwarder {
     });
   }
 
-  /** Finds connections on other data paths. The program records those that open meanwhile. */
+  /**
+   * For frontends that have just switched to the relay, finds the connections that another data
+   * path has opened, and tells the program to leave them to that path. The program itself records
+   * those that open during this search.
+   */
   async #findOthers(relay: Relay, newly: ReadonlySet<string>): Promise<void> {
     const plans = new Map([...this.#plans].filter(([key]) => newly.has(key)));
     await this.#visitConnections(plans, ({ client, to, answers, returnsTo, state }) => {
@@ -193,13 +219,17 @@ export class RelayForwarder implements Forwarder {
         relay.leave(plan, client);
         this.#mixed.add(keyOf(plan));
       } else if (returnsTo.port !== client.port) {
-        // The local backend's other connections are found by their sockets.
+        // This connection is to the local backend, but with a changed source port, so the program
+        // must be told of it. It finds the local backend's other connections by their sockets.
         relay.adopt(plan, client);
       }
     });
   }
 
-  /** Each listing costs the kernel a walk of its whole table, so all VIPs share one. */
+  /**
+   * Visits the TCP connections to the plans' VIPs. They are requested together so that they share
+   * one conntrack dump, because each dump makes the kernel walk its whole table.
+   */
   async #visitConnections(
     plans: ReadonlyMap<string, HostedPlan>,
     visit: (connection: Connection) => void,
@@ -252,7 +282,8 @@ export class RelayForwarder implements Forwarder {
     const { address, port, scheduler, relay } = plan;
     const { own, former, ownFirst } = relay;
     const key = keyOf(plan);
-    // Until nft has caught up with a backend that is back, its clients go to the next member.
+    // When the local backend has just recovered, the installed nftables rules may still reset new
+    // connections. Until they are updated, new clients go to the next member.
     const members = this.#refusing.has(key)
       ? relay.members.map((each) => (each === own ? { ...each, fresh: false } : each))
       : relay.members;
@@ -263,7 +294,8 @@ export class RelayForwarder implements Forwarder {
       (isActive ? FrontendFlag.active : 0) |
       (this.#mixed.has(key) ? FrontendFlag.mixed : 0);
     const server = own && { place: relay.members.indexOf(own), port: own.port, former };
-    // A retired plan's list is no longer updated.
+    // Once a frontend has left the relay, this plan's `allowedSources` are no longer updated, so
+    // they are not enforced here.
     const allowedSources = plan.isRetired === true ? undefined : plan.allowedSources;
     return { address, port, members, orders, own: server, flags, allowedSources };
   }
@@ -336,7 +368,8 @@ export class RelayForwarder implements Forwarder {
 function orderedMembers({ scheduler, relay }: HostedPlan): readonly OrderedMember[] {
   const isWeighted = scheduler !== 'round-robin';
   return relay.members.map(({ name, weight, isLast = false }) => ({
-    // By name, so that a renumbered host keeps its position in every order.
+    // Members are identified by name, so that a host whose address changes keeps its position in
+    // every order.
     key: name,
     weight: isWeighted || weight === 0 ? weight : 1,
     isLast,
@@ -347,7 +380,13 @@ function keyOf({ address, port }: Pick<ForwardPlan, 'address' | 'port'>): string
   return `${address} ${port}`;
 }
 
-/** @param missing a backend with one of these addresses keeps its connections, and gets no more */
+/**
+ * Adds this host's own backend, if it has one, to a plan.
+ *
+ * @param here this host's addresses
+ * @param missing addresses that have just left this host and may return. A backend with one of them
+ *   keeps its connections, but gets no new ones.
+ */
 function hostedOn(
   here: ReadonlySet<string>,
   missing: ReadonlySet<string>,
@@ -366,8 +405,9 @@ function hostedOn(
 }
 
 /**
- * Keeps relaying existing connections, and accepting packets from other members. Retries end,
- * because no agent may be left to notice that all backends refuse.
+ * The plan for a frontend that has left the relay, or whose agent is stopping. It keeps relaying
+ * existing connections, and accepting packets from other members. Refused connections are no longer
+ * retried on another backend, because no agent may be left to notice that all backends refuse.
  */
 function abandoned(plan: HostedPlan): HostedPlan {
   return { ...plan, isRetired: true, retries: false, relay: { ...plan.relay, leads: false } };

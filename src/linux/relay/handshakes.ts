@@ -9,7 +9,10 @@ import { MAP_SHAPES, type RelayMaps } from './maps.ts';
 export interface HandshakeCount {
   /** The member's address. */
   readonly member: string;
-  /** Falls by one when a SYN moves on to another member. */
+  /**
+   * The handshakes that began at this member. If the relay passes a SYN on to another member, the
+   * count is taken back.
+   */
   readonly started: number;
   readonly completed: number;
 }
@@ -42,13 +45,22 @@ export interface CountedBackend {
 }
 
 interface Counter extends CountedBackend {
-  /** Member numbers are reused: older records belong to another member. */
+  /**
+   * When this counter was created. The numbers that identify members in the maps are reused, so
+   * older records with this number belong to another member.
+   */
   readonly since: Millis;
 }
 
-/** A flood fills the map, and decoding all of it would delay the lease's thread. */
+/**
+ * The most unanswered handshakes that are decoded. A SYN flood fills the map, and decoding all of
+ * it would delay the thread that renews the lease.
+ */
 const UNANSWERED_MAX = 256;
-/** Unanswered handshakes stay until they are evicted; old ones must not use up the limit. */
+/**
+ * Unanswered handshakes stay in the map until it is full. Those older than this are skipped, so
+ * that they do not use up {@link UNANSWERED_MAX}.
+ */
 const UNANSWERED_MAX_AGE_MS: Millis = 600_000;
 
 export class Handshakes {

@@ -36,7 +36,7 @@ export const FrontendFlag = {
   restricted: 16,
 } as const;
 
-/** struct frontend. Members are given by number. */
+/** struct frontend. Members are identified by the numbers that relay.ts assigns to them. */
 export interface FrontendEntry {
   readonly firstSlot: number;
   readonly flags: number;
@@ -44,7 +44,10 @@ export interface FrontendEntry {
   readonly alive: readonly number[];
   readonly local: (Endpoint & { readonly member: number; readonly former: string | null }) | null;
   readonly generation: number;
-  /** On CLOCK_MONOTONIC. */
+  /**
+   * Until this time on CLOCK_MONOTONIC, a packet may have skipped its backend, because the order in
+   * which members are offered packets has just changed.
+   */
   readonly reorderedUntil: Millis;
 }
 
@@ -68,7 +71,12 @@ function bitMask(members: readonly number[]): number {
   return members.reduce((mask, member) => mask | (1 << member), 0) >>> 0;
 }
 
-/** @param numbers the member number for each position that `orders` uses */
+/**
+ * Encodes, for each hash slot, the order in which members are offered a packet.
+ *
+ * @param orders for each slot, positions in the frontend's list of members
+ * @param numbers the member number for each of those positions
+ */
 export function encodeOrders(
   orders: readonly (readonly number[])[],
   numbers: readonly number[],

@@ -6,9 +6,15 @@ import { ORDER_LENGTH, SizeOf, SLOTS } from './layout.ts';
 
 export const FRONTENDS_MAX = 256;
 export const MEMBERS_MAX = 32;
-/** Frontends with the same members share one table of orders. */
+/**
+ * A table of orders says, for each hash slot, in which order the members are offered a packet.
+ * Frontends with the same members share one table.
+ */
 export const ORDER_TABLES_MAX = 32;
-/** All tables can change at once, and the new ones are written before the old ones are freed. */
+/**
+ * The map has room for twice as many tables, because all of them can change at once, and the new
+ * ones are written before the old ones are freed.
+ */
 export const ORDER_TABLE_CAPACITY = 2 * ORDER_TABLES_MAX;
 
 function shape(

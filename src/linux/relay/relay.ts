@@ -1,7 +1,11 @@
 /**
- * Loads the relay program (relay.bpf.c), fills its maps and attaches it to the VIPs' interfaces.
- * It stays attached when the agent exits, so that the local backend keeps its connections. The next
+ * Loads the relay program (relay.bpf.c), fills its maps and attaches it to the VIPs' interfaces. It
+ * stays attached when the agent exits, so that the local backend keeps its connections. The next
  * agent replaces it.
+ *
+ * The program hashes each connection to a *slot*, and each slot has an *order* of members. The
+ * holder offers a packet to the members in that order, until one accepts it. A member whose backend
+ * does not serve the connection *declines*, and returns the packet.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -61,7 +65,7 @@ export interface RelayMember {
   readonly fresh: boolean;
   /** May have existing connections. */
   readonly alive: boolean;
-  /** Comes after the others in every order. */
+  /** The member is offered packets only after all others, because it may not return them. */
   readonly isLast?: boolean;
 }
 
@@ -69,7 +73,7 @@ export interface RelayMember {
 export interface RelayEnd extends Endpoint {
   /** At most {@link ORDER_LENGTH}. */
   readonly members: readonly RelayMember[];
-  /** For each slot, positions in `members`. */
+  /** The order of each slot, as positions in `members`. */
   readonly orders: readonly (readonly number[])[];
   /** The local backend: its position in `members`, its port and its previous address. */
   readonly own: {
@@ -83,9 +87,9 @@ export interface RelayEnd extends Endpoint {
 }
 
 /**
- * A packet that is between two members when their order changes can skip its backend. This is how
- * long such packets are expected: a paused virtual machine returns those in its queue when it
- * resumes.
+ * A packet that is on its way between two members when their order changes can skip the member that
+ * serves it. This is how long after a change such packets are expected. It is long because a paused
+ * virtual machine returns the packets in its queue when it resumes.
  */
 const REORDER_MS: Millis = SILENCE_GRACE_MS;
 
@@ -101,7 +105,7 @@ export class Relay {
     load: () => loadClassifier(relocate(relayEgressProgram, {}), RELAY_FILTER.programName),
   });
   readonly handshakes = new Handshakes(this.#maps);
-  /** Member numbers by address. */
+  /** The number that identifies each member in the maps, by its address. */
   readonly #numbers = new Map<string, number>();
   /** The index of each table of orders, by its contents. */
   readonly #orderTables = new Map<string, number>();
@@ -217,7 +221,10 @@ export class Relay {
     updateMap(this.#maps.bypassed, flowKey(frontend, client), u32(entry.generation));
   }
 
-  /** Forgets the connections on other data paths after they have ended: clients reuse ports. */
+  /**
+   * Forgets the connections that {@link leave} left to other data paths. Call it after they have
+   * ended, because a new connection may reuse a client's port and must be relayed.
+   */
   forgetLeft(frontend: Endpoint): void {
     const entry = this.#frontends.get(idOf(frontend));
     if (entry === undefined) return;
@@ -287,7 +294,12 @@ export class Relay {
     return { ...entry, local };
   }
 
-  /** Until when a packet that all members decline may have skipped its owner. */
+  /**
+   * Until when a packet that all members decline may just have skipped the member that serves it,
+   * because the order has changed.
+   *
+   * @param gone the members that are no longer alive and were last in every order
+   */
   #reorderedUntil(
     before: FrontendEntry,
     { firstSlot, alive }: Pick<FrontendEntry, 'firstSlot' | 'alive'>,
@@ -296,7 +308,8 @@ export class Relay {
     const remaining = before.alive.filter((number) => !gone.includes(number));
     const isReordered = before.firstSlot !== firstSlot || !sameData(remaining, alive);
     if (isReordered) return this.#now() + REORDER_MS;
-    // The end of an order changes no other member's turn, and its clients must now get their reset.
+    // Removing a member from the end of an order moves no other member, so no packet can skip its
+    // backend. The removed member's clients must now get their reset without delay.
     return remaining.length < before.alive.length ? 0 : before.reorderedUntil;
   }
 

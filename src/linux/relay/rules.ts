@@ -1,22 +1,28 @@
 /**
- * The relay's nftables table. Pure.
+ * The relay's nftables table. Pure. It works with the relay's eBPF program (relay.bpf.c), by which
+ * the holder offers a packet to one member after another, until one accepts it. The chains are:
  *
- * - `take` applies DNAT to packets that the program delivers locally: the VIP is not an address of
- *   this host, and the backend may listen on one address only. Packets that no member forwarded
- *   are taken only on the holder, even if the program is missing.
- * - `unconfirmed` drops packets of unknown connections unless the program accepted them. While a
- *   foreign program hides the relay, the holder would otherwise reset other members' connections.
- * - `choose` balances clients on this host and in its pods, as the `nftables` data path does.
- *   A holder that uses another data path (`standby`) leaves them to that path.
- * - `retried` serves only those clients. For clients on the link, the program tries the members.
+ * - `take` applies DNAT to packets that the program delivers locally. That is needed because the
+ *   VIP is not an address of this host, and the backend may listen on one address only. Packets
+ *   that no member forwarded are translated only on the holder, even if the program is missing.
+ * - `unconfirmed` drops packets of unknown connections unless the program accepted them. If another
+ *   eBPF program keeps ours from seeing the packets, the holder would otherwise reset other
+ *   members' connections.
+ * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. A
+ *   holder that uses another data path for a frontend (the `standby` sets) leaves them to that
+ *   path.
+ * - `retried` gives those local clients another backend when one refuses (retry-rules.ts). For
+ *   clients on the link, the program tries the members instead.
  * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
- *   this host had on another data path. It drops those for the VIP's other ports: the fence
- *   admits members per VIP, and two hosts with stale neighbor entries would route them in a loop.
- * - `bridged` postpones conntrack and NAT. br_netfilter runs the prerouting hooks at the bridge
- *   port, before the fence and the program see the frame on the bridge. The program reinjects the
- *   packets that stay here. This also works without br_netfilter, which may be enabled at any time.
- *   It also resets a former holder's own clients whose packets all members have declined. That
- *   precedes conntrack, so the reset reaches a masqueraded pod too.
+ *   this host had on another data path. It drops forwarded packets for the VIP's other ports: the
+ *   fence admits members' packets for any port of the VIP, and two hosts with stale neighbor
+ *   entries would route them in a loop.
+ * - `bridged` postpones conntrack and NAT on a bridge. br_netfilter runs the prerouting hooks at
+ *   the bridge port, before the fence and the program see the frame on the bridge. The program
+ *   reinjects the packets that stay on this host, so that they pass the hooks again. This also
+ *   works without br_netfilter, which may be enabled at any time. The chain also resets a former
+ *   holder's own clients if all members have declined their packets. It does that before conntrack,
+ *   so that the reset reaches a masqueraded pod too.
  */
 
 import type { ForwardPlan, RelayMember, RelayPlan } from '../../lb/ports.ts';
@@ -51,7 +57,10 @@ export interface HostedPlan extends ForwardPlan {
   readonly isRetired?: boolean;
   /** The kind of interface on which the program handles this frontend; null until it does. */
   readonly attachedTo?: 'bridge' | 'other' | null;
-  /** This host's MAC on the link. With br_netfilter, the rules also see other hosts' frames. */
+  /**
+   * This host's MAC on the link. The rules need it to recognize frames for this host, because with
+   * br_netfilter they also see other hosts' frames.
+   */
   readonly ownMac?: string | null;
 }
 
@@ -163,8 +172,11 @@ ${SENDING}${REFUSING}${retryChains('oifname != @links')}`,
 };
 
 /**
- * The holder may relay even if this host would not. It cannot serve this host's clients then: it
- * takes their packets for offers, and this host drops returned packets that have its own address.
+ * Whether this host's rules choose the backend for its own clients. They do so even if this host
+ * would not use the relay as the holder, because the actual holder may use it. A relaying holder
+ * cannot serve this host's clients: it mistakes their packets for packets that a member offers to
+ * it, and returns them. This host then drops them, because they have its own address as their
+ * source.
  */
 function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan): boolean {
   return relay.leads || (!isRetired && backends.length > 0);

@@ -2,10 +2,10 @@
  * Self-test of the relay. A host cannot send a frame to its own NIC, so the member under test
  * reflects one:
  *
- * 1. This host sends the member an ACK for the VIP that belongs to no connection.
+ * 1. This host sends the member an ACK for the VIP that belongs to no connection: the *probe*.
  * 2. The member's relay program returns it, as it does any segment that it has no socket for.
  * 3. It arrives here from the wire, like a client's packet. The local relay program recognises it,
- *    turns it into a SYN and forwards it to that member, and to no other.
+ *   turns it into a SYN and forwards it to that member, and to no other.
  * 4. The member's backend replies directly, from the VIP.
  *
  * A SYN-ACK therefore shows that both programs ran, and that the member's DNAT and firewall work.
@@ -41,9 +41,15 @@ import type { RelayForwarder } from './forwarder.ts';
 export interface RelaySelfTestDeps {
   readonly clock: Clock;
   readonly random: Prng;
-  /** Without it, a SYN is sent straight to the member, which tests step 4 only. */
+  /**
+   * This host's relay program. If it is omitted, a SYN is sent straight to the member, which tests
+   * step 4 only.
+   */
   readonly relay?: Pick<RelayForwarder, 'armProbe' | 'probeCounts'>;
-  /** Such a member may have no relay program, as after a reset or a reboot. */
+  /**
+   * Whether the agent of the member at `address` is down. That member may then have no relay
+   * program, for example because it was reset or rebooted, which explains a failed test.
+   */
   readonly isAgentDown?: (address: string) => boolean;
 }
 
@@ -52,7 +58,7 @@ interface Endpoint {
   readonly port: number;
 }
 
-/** One packet may be lost. */
+/** When the probe is sent. It is repeated, so that one lost packet does not fail the test. */
 const SEND_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
 /**
@@ -153,14 +159,18 @@ async function probeMember(
   }
 }
 
-/** Steps 1 and 2 only, for a host that is no longer a member. */
+/**
+ * Whether a host that is no longer a member still returns packets. This runs only steps 1 and 2 of
+ * the self-test.
+ */
 async function probeReturn(
   { clock, random }: RelaySelfTestDeps,
   route: NetlinkSocket,
   ...[address, { vip, port, link }]: Parameters<ReturnProbe>
 ): Promise<boolean> {
   const index = interfaceIndex(link);
-  // No health check refreshes this entry, which the relay needs too.
+  // Refresh the host's neighbor entry, which the relay needs too. No health check does that for a
+  // host that is no longer a member.
   if (neighborState(route, index, address) !== 'static') resolveNeighbor(route, index, address);
   const from = listLinks(route).find(({ name }) => name === link)?.mac;
   const to = neighborMac(route, index, address);
@@ -176,11 +186,15 @@ async function probeReturn(
     acknowledges: RETURN_PROBE_SEQ,
   };
   const returned = await returnedProbe(clock, index, probe, { from, to }, RETURN_PATIENCE_MS);
-  // A host without the program may route the probe back.
+  // A host without the relay program may also send the probe back, by routing it. Only the program
+  // sets this TTL.
   return returned?.ttl === TTL_FIRST_RETURN;
 }
 
-/** Sends a probe once, and looks for it ahead of tc, where a non-member's frame is dropped. */
+/**
+ * Sends a probe once, and returns it if it comes back. The socket receives ahead of tc, because our
+ * tc programs drop the frame if its sender's MAC is not a member's.
+ */
 async function returnedProbe(
   clock: Clock,
   index: number,
@@ -231,7 +245,10 @@ function diagnose(
   return `the relay program does not run on ${host} (${remedy})`;
 }
 
-/** Health checks keep the neighbor entry fresh, but the first one may still be resolving it. */
+/**
+ * Waits for the member's MAC in the neighbor table. Health checks keep that entry fresh, but the
+ * first check may still be resolving it.
+ */
 async function resolveMac(
   clock: Clock,
   route: NetlinkSocket,

@@ -1,6 +1,9 @@
 /**
- * Attaches responder_uplink (responder.bpf.c) to the uplinks of the bridges on which packets are
- * passed on. It does so also without br_netfilter, which may be enabled at any time.
+ * Attaches the program responder_uplink (responder.bpf.c) to a bridge's uplinks, the ports that
+ * lead to the network. This is done for each bridge on which this host passes a Service VIP's
+ * packets on to other members. With br_netfilter, the bridge would apply kube-proxy's DNAT before
+ * the responder sees the VIP, so the program lets those packets skip the bridge. It is attached
+ * even without br_netfilter, which may be enabled at any time.
  */
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -30,7 +33,9 @@ export class BridgeUplinks {
   readonly #handovers: number;
   readonly #served: ReadonlySet<number>;
   readonly #log: Logger | undefined;
-  /** By interface; infinite for one that is not a bridge. */
+  /**
+   * For each interface, when its ports are next listed. The time is infinite if it is not a bridge.
+   */
   readonly #listAt = new Map<number, Millis>();
   /** The bridge of each uplink. */
   readonly #uplinks = new Map<number, number>();
@@ -38,8 +43,9 @@ export class BridgeUplinks {
   #program: Program | null = null;
 
   /**
-   * @param handovers the responder's map
-   * @param served the interfaces with the responder's main program, which uses the same filter
+   * @param handovers the responder's map of the VIPs whose packets may be passed on (handover.ts)
+   * @param served the interfaces that have the responder's main program. They are skipped, because
+   *   both programs use the same tc filter.
    */
   constructor(handovers: number, served: ReadonlySet<number>, log?: Logger) {
     this.#handovers = handovers;
@@ -47,7 +53,10 @@ export class BridgeUplinks {
     this.#log = log;
   }
 
-  /** Follows the ports of this interface, if it is a bridge. Cheap to repeat. */
+  /**
+   * If this interface is a bridge, keeps the program attached to its current uplinks. Cheap to
+   * repeat.
+   */
   follow(index: number): void {
     const now = monotonicNow();
     if (now < (this.#listAt.get(index) ?? 0)) return;
@@ -71,7 +80,10 @@ export class BridgeUplinks {
     this.#listAt.clear();
   }
 
-  /** After a failure this host still serves every connection itself, so it keeps its VIPs. */
+  /**
+   * A failure is only logged. Without the program, this host still serves every connection itself,
+   * so it need not give up its VIPs.
+   */
   #attach({ index, name }: LinkRow, bridge: number): void {
     try {
       this.#program ??= this.#load();
@@ -110,7 +122,11 @@ export class BridgeUplinks {
   }
 }
 
-/** The ports that lead to no guest. A node that is itself a container has only veths. */
+/**
+ * A bridge's uplinks: the ports that lead to neither a virtual machine (TAP) nor a container
+ * (veth). A node that is itself a container has only veths, and the first of them then counts as
+ * its uplink.
+ */
 export function uplinksOf(bridge: number, links: readonly LinkRow[]): readonly LinkRow[] {
   const ports = links
     .filter(({ master, isTap }) => master === bridge && !isTap)

@@ -1,6 +1,7 @@
 /**
- * Finds the conntrack entries that contradict the egress rules. NAT is decided by a flow's first
- * packet, so an entry keeps its source until it is deleted. Pure.
+ * Finds the conntrack entries that contradict the egress rules. Such a rule *covers* a Service's
+ * pods, and gives their outgoing connections the Service's VIP as their source. NAT is decided by a
+ * flow's first packet, so an entry keeps its source until it is deleted. Pure.
  */
 import { parseIp } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -12,11 +13,11 @@ export type Flow = Pick<Connection, 'client' | 'to' | 'answers' | 'returnsTo'>;
 export type FlowTest = (flow: Flow, protocol: string) => boolean;
 
 /**
- * Matches the flows that give a pod one of `vips` as its source, although no rule covers it.
+ * Matches the flows that give a pod one of `vips` as its source, although no rule covers that pod.
  *
- * That includes a UDP flow that the partner began. What the pod sends from the port that it serves
- * counts as a reply in that flow, so it would keep the entry alive, and the VIP as its source,
- * after the VIP has left this host.
+ * That includes a UDP flow that a remote host began by sending to the VIP. Whatever the pod sends
+ * to that host from the port that it serves counts as a reply in that flow. It would keep the entry
+ * alive, and keep the VIP as its source, after the VIP has left this host.
  */
 export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly EgressRule[]): FlowTest {
   const pods = new Map(rules.map(({ address, pods }) => [address, new Set(pods)]));
@@ -28,9 +29,10 @@ export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly Egress
 }
 
 /**
- * Matches the flows whose source the change from `before` to `rules` makes wrong: those of pods
- * that are no longer covered, and the UDP flows of pods that now are. A TCP connection would not
- * survive a new source. Null if there can be none.
+ * Matches the flows whose source becomes wrong when the rules change from `before` to `rules`:
+ * those of pods that are no longer covered, and the UDP flows of pods that now are. The TCP
+ * connections of newly covered pods are left alone, because they would not survive a new source.
+ * Returns null if the change can affect no flow.
  *
  * @param before null if unknown
  * @param vips all VIPs that conntrack may have as a source
@@ -77,7 +79,9 @@ function untranslatedFlows({ address, hosts, networks, ports, singlePods }: Egre
         isServed && returnsTo.port !== client.port && singlePods?.includes(client.address) === true
       );
     }
-    // No CNI masquerades what goes to a Service's pods, and a new entry could choose another pod.
+    // Keep a flow to another Service that was not masqueraded. It goes to a pod, because no CNI
+    // masquerades such traffic, so the rule would not translate it either. If the entry were
+    // deleted, a new one could choose another pod.
     if (to.address !== answers.address && returnsTo.address === client.address) return false;
     const server = parseIp(answers.address);
     if (server === null || hosts.includes(answers.address)) return false;

@@ -13,13 +13,22 @@ export const EGRESS_TABLE = `${TABLE}_egress`;
 const SNAT_PRIORITY = 90;
 /** After conntrack (-200), and before replies get their pod's address back (dstnat, -100). */
 const FILTER_PRIORITY = -150;
-/** After DNAT, which decides the destination, and after the reverse-path checks of firewalls. */
+/**
+ * The priority of the chain that marks packets for a pool's gateway. It runs after DNAT, which
+ * decides the destination, and after the reverse-path checks of firewalls.
+ */
 const ROUTING_PRIORITY = 990;
 const REPLY_PORTS = `${FIRST_REPLY_PORT}-65535`;
 const CHAIN_PREFIX = 'vip_';
-/** The pods expire unless the table is rewritten this often: their addresses may be reused. */
+/**
+ * How often the table must be rewritten. The pods' addresses in it expire, because without an agent
+ * to update the table they could pass to other pods.
+ */
 export const REFRESH_MS: Millis = 120_000;
-/** Without an agent, they last at least as long as the VIP (`SOLE_MS` in sole-vips.ts). */
+/**
+ * The timeout of the pods' addresses. After the last rewrite, they last at least as long as a VIP
+ * can stay on this host without an agent (`SOLE_MS` in sole-vips.ts).
+ */
 const POD_SECONDS = 720;
 
 export interface EgressScript {
@@ -68,7 +77,10 @@ function podSet({ address, pods }: EgressRule): string {
   return declareSet(`${chainOf(address)}_pods`, [type], { settings, elements: pods });
 }
 
-/** The name records the VIP for the cleanup after a killed agent. */
+/**
+ * The name of a VIP's chain. It contains the VIP, so that the cleanup after a killed agent can find
+ * the VIPs by listing the chains.
+ */
 function chainOf(address: string): string {
   return CHAIN_PREFIX + address.replaceAll(':', '_');
 }
@@ -86,7 +98,11 @@ function familyOf(address: string): 'ip' | 'ip6' {
   return address.includes(':') ? 'ip6' : 'ip';
 }
 
-/** Only a connection's first packet: the gateway's own table knows the others by their VIP. */
+/**
+ * The rule that sends the pods' packets to the chain that marks them for the pool's gateway. It
+ * matches only a connection's first packet, because the gateway's own nftables table recognizes the
+ * later ones by the connection's VIP.
+ */
 function routing({ address }: EgressRule): string {
   const pods = `${familyOf(address)} saddr @${chainOf(address)}_pods`;
   return `ct status & confirmed == 0 ${pods} jump ${routingChainOf(address)}`;
@@ -101,7 +117,11 @@ function marking({ address, hosts, networks, gatewaySlot = 0 }: EgressRule): str
   ];
 }
 
-/** Overlay networks and local pods are behind other interfaces, which also have no fence. */
+/**
+ * The rule that selects the pods' packets for translation, if they leave by one of the VIP's
+ * interfaces. Other interfaces are left out: they lead to overlay networks and local pods, and have
+ * no fence.
+ */
 function selection({ address, interfaces }: EgressRule): string {
   const links = oneOf(interfaces.map(nftInterface));
   const chain = chainOf(address);
@@ -109,8 +129,10 @@ function selection({ address, interfaces }: EgressRule): string {
 }
 
 /**
- * The next hop identifies nodes, and also the pods behind them, whichever IPAM the CNI uses. For
- * traffic to a Service, the destination is the endpoint that kube-proxy has chosen.
+ * The rules that give the pods' packets the VIP as their source, except for traffic inside the
+ * cluster. Such traffic is also recognized by its next hop being a node, which covers the pods
+ * behind that node, however the CNI assigns their addresses. For traffic to a Service, the
+ * destination is the endpoint that kube-proxy has chosen.
  */
 function translation({ address, hosts, networks, ports, singlePods = [] }: EgressRule): string[] {
   const ip = familyOf(address);
@@ -131,7 +153,11 @@ function translation({ address, hosts, networks, ports, singlePods = [] }: Egres
   ];
 }
 
-/** In IPVS mode, kube-proxy makes the VIP a local address, at which the host's servers listen. */
+/**
+ * The rules that admit only replies on the ports that the pods' outgoing connections use as source
+ * ports. Otherwise clients could reach the host's own servers there, because kube-proxy in IPVS
+ * mode makes the VIP a local address.
+ */
 function filter({ address, ports }: EgressRule): string[] {
   return REPLY_PROTOCOLS.map((protocol) => {
     const served = ports

@@ -1,7 +1,12 @@
 /**
- * Keeps the egress table, the responder's reply ports and conntrack in step. A VIP's reply ports
- * are open only while the table filters them. After each change, the flows that contradict the
- * rules are deleted, because conntrack would go on giving them their former source.
+ * *Egress* gives the outgoing connections of a Service's pods its VIP as their source. This file
+ * keeps three things in step: the nftables table that does so, conntrack, and the VIP's *reply
+ * ports*. Those are the source ports of such connections, which the responder (responder.ts) must
+ * open for the replies.
+ *
+ * A VIP's reply ports are open only while the table filters them. After each change, a *sweep*
+ * deletes the flows that contradict the rules, because conntrack would go on giving them their
+ * former source.
  */
 
 import { type Millis, sleep, systemClock } from '../../base/clock.ts';
@@ -26,7 +31,7 @@ import {
 } from './egress-rules.ts';
 import type { OpenPorts } from './open-ports.ts';
 
-/** How soon it is noticed that another program has flushed the table. */
+/** How often the table is checked, in case another program has flushed it. */
 const CHECK_MS: Millis = 500;
 const RETRY_MS: Millis = 5_000;
 /**
@@ -36,11 +41,17 @@ const RETRY_MS: Millis = 5_000;
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
-/** A stopping agent cannot wait that long. It sweeps a few times, until it finds no flow. */
+/**
+ * A stopping agent cannot wait for the second sweep above. It sweeps a few times at this shorter
+ * interval instead, until it finds no flow.
+ */
 const LAST_SWEEP_MS: Millis = 300;
 const MAX_LAST_SWEEPS = 5;
 
-/** Removes any agent's table and connections, and those of `known`. Returns what was removed. */
+/**
+ * Removes the egress table, whichever agent wrote it. Also deletes the flows whose source is a VIP
+ * in that table or in `known`. Returns what was removed.
+ */
 export function removeEgress(known: Iterable<string> = []): string[] {
   const addresses = new Set([...known, ...vipsInTable()]);
   const removed = deleteTable('inet', EGRESS_TABLE);
@@ -49,7 +60,10 @@ export function removeEgress(known: Iterable<string> = []): string[] {
   return removed;
 }
 
-/** Ends the translations of a killed agent, except those of `kept`. Returns what was removed. */
+/**
+ * Ends the egress that a killed agent has left, except for the VIPs in `kept`. Returns what was
+ * removed.
+ */
 export function limitEgress(kept: readonly string[]): string[] {
   const others = vipsInTable().filter((address) => !kept.includes(address));
   if (others.length > 0 && !tryNft(disablingScript(others))) return removeEgress();
@@ -84,7 +98,7 @@ export class NftEgress implements EgressTable {
   readonly #check = new TableCheck('inet', EGRESS_TABLE);
   /** The VIPs that conntrack may still have as a source. */
   readonly #translated = new Set<string>();
-  /** Of those, the ones that have left, and when their second sweep is due. */
+  /** For each VIP in `#translated` that no longer has a rule, when its second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
   /** The VIPs that this host has given up in {@link leave} or {@link close}. */
   #dropped: ReadonlySet<string> = new Set();
@@ -100,7 +114,10 @@ export class NftEgress implements EgressTable {
     this.#check.expect(0);
   }
 
-  /** The next {@link set} replaces a previous agent's table, and spares the flows that fit. */
+  /**
+   * Takes over a previous agent's table. The next {@link set} replaces it, and keeps the flows that
+   * agree with the new rules.
+   */
   inherit(): void {
     for (const address of vipsInTable()) this.#translated.add(address);
     if (this.#translated.size === 0) return;
@@ -150,7 +167,10 @@ export class NftEgress implements EgressTable {
     this.#dropped = dropped;
   }
 
-  /** Removes everything before it returns, because the fence goes next. */
+  /**
+   * Removes all egress before it returns, because the fence is removed next, and nothing would then
+   * stop packets with a VIP as their source.
+   */
   close(): void {
     if (this.#translated.size === 0) return;
     this.#running?.abort();
@@ -205,14 +225,16 @@ export class NftEgress implements EgressTable {
       this.#sweepAt.delete(address);
     }
     const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
-    // A VIP that this script removes must not get its ports back while the script runs.
+    // Stop counting the VIPs that this script removes as written. Otherwise their reply ports could
+    // be opened again while the script runs.
     this.#written = this.#written?.filter(({ address }) => vips.has(address)) ?? null;
     const { text, ruleCount } = egressScript(rules);
     const run = (script: string): Promise<void> => nftPatiently(script, signal);
     try {
       await (rules.length === 0 ? deleteTableLater('inet', EGRESS_TABLE, run) : run(text));
     } catch (error) {
-      // Rules that cannot be changed would go on translating to a VIP that has left.
+      // nft is missing or crashes, so the rules cannot be changed. Delete the table, or they would
+      // go on translating to a VIP that has left.
       if (isNftFault(error) && tableExists('inet', EGRESS_TABLE)) await this.#write([], signal);
       throw error;
     }

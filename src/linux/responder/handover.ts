@@ -1,4 +1,9 @@
-/** The agent's side of handover.h: its maps, and this host's connections from conntrack. */
+/**
+ * The agent's side of handover.h, the eBPF code that passes a Service VIP's packets to another
+ * member if this host does not serve their connection. That happens in connection handover, along a
+ * *ring* of former holders, and with `spread`, which *searches* the members for a connection. This
+ * file maintains the maps, and lists this host's own connections in them from conntrack.
+ */
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily, mappedIp } from '../../base/ip.ts';
@@ -55,7 +60,10 @@ interface Tracked {
   readonly id: number;
   readonly link: HandoverLink;
   readonly isSpread: boolean;
-  /** Connections that the agent has added and removed. The kernel counts the others. */
+  /**
+   * Connections that the agent has added to `flows` and removed from it. Those that the eBPF
+   * program adds and removes are counted in the kernel.
+   */
   added: number;
   removed: number;
 }
@@ -89,7 +97,8 @@ export class EbpfHandovers implements HandoverTable {
     this.#conntrack ??= new Conntrack();
     let isOpen = false;
     await this.#conntrack.to(address, 'tcp', ({ state, isAnswered }) => {
-      // The packet of a lost connection makes an entry too.
+      // Only answered connections count. A stray packet of a connection that this host has lost
+      // also creates a conntrack entry, but gets no answer.
       isOpen ||= state === 'open' && isAnswered;
     });
     return isOpen;
@@ -107,7 +116,7 @@ export class EbpfHandovers implements HandoverTable {
         }
         tracked.added++;
       } catch (error) {
-        // Other VIPs share this dump.
+        // Throw only after the dump has ended, because other VIPs share it.
         failure = error;
       }
     });
@@ -119,7 +128,10 @@ export class EbpfHandovers implements HandoverTable {
     return replaceInMap(this.maps.handovers, keyOf(address), entryOf(tracked, mac));
   }
 
-  /** Does nothing if the VIP has been tracked in the other way since. */
+  /**
+   * Stops tracking a VIP for spreading (`isSpread`) or for handover. Does nothing if the VIP is now
+   * tracked for the other of the two purposes.
+   */
   untrack(address: string, isSpread = false): void {
     if (this.#tracked.get(address)?.isSpread !== isSpread) return;
     this.#tracked.delete(address);
@@ -165,14 +177,19 @@ export class EbpfHandovers implements HandoverTable {
       if (connection.state === 'open') idle.delete(key.toString('latin1'));
     };
     await this.#list([...addresses], keepOpen);
-    // A service proxy may not use conntrack. A search still finds such a connection by its hash,
-    // but a ring would pass it on, and so reset it.
+    // A connection that is missing from conntrack may still be open, because a service proxy need
+    // not use conntrack. For a spread VIP it is removed anyway, because a search finds it again by
+    // its hash. In a handover it would be passed on and reset, so it is removed only if conntrack
+    // has translated entries for the VIP, which shows that the proxy uses conntrack.
     const hasEnded = ([, value]: readonly [Buffer, Buffer]): boolean =>
       isSpread || translated.has(vips.get(value.readUInt32LE(0)));
     return this.#remove([...idle.values()].filter(hasEnded));
   }
 
-  /** Visits the TCP connections to the VIPs and, with egress, from them, with their keys. */
+  /**
+   * Visits the TCP connections to the VIPs, each with its key in `flows`. For a VIP that pods use
+   * as their source address (egress), it also visits the connections from that VIP.
+   */
   async #list(
     addresses: readonly string[],
     visit: (connection: Connection, key: Buffer) => void,
@@ -203,7 +220,7 @@ export class EbpfHandovers implements HandoverTable {
     }
   }
 
-  /** Zero for an unknown connection. */
+  /** A connection's value in `flows`; all zeros if it has none. */
   #flow(key: Buffer): Buffer {
     const value = Buffer.alloc(FLOWS.valueBytes);
     unless([Errno.ENOENT], () => lookUpMap(this.maps.flows, key, value));

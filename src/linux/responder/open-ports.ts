@@ -1,6 +1,7 @@
 /**
- * The responder's table of open ports. Each VIP has bitmaps of its own, so the table has room for
- * every port of every VIP, and no Service can use up the room of another.
+ * The table of the ports that the responder, the eBPF program for Service VIPs, lets through. Each
+ * VIP has bitmaps of its own, one for each *block* of ports, so the table has room for every port
+ * of every VIP, and no Service can use up the room of another.
  */
 import { sameData } from '../../base/same-data.ts';
 import type { OpenPort } from '../../vip/responder.ts';
@@ -16,7 +17,10 @@ const BLOCK_BYTES = PORTS_PER_BLOCK / 8;
 const PROTOCOLS: Readonly<Record<string, number>> = { tcp: 6, udp: 17, sctp: 132 };
 const BLOCKS_PER_VIP = (Object.keys(PROTOCOLS).length * 65_536) / PORTS_PER_BLOCK;
 
-/** Egress uses the source ports from here on, which are above the default range of node ports. */
+/**
+ * The first *reply port*. When pods use a VIP as the source of their outgoing connections (egress),
+ * those get source ports from here on, which are above the default range of node ports.
+ */
 export const FIRST_REPLY_PORT = 2 * PORTS_PER_BLOCK;
 export const REPLY_PROTOCOLS = ['tcp', 'udp'] as const;
 const REPLY_BLOCKS = REPLY_PROTOCOLS.flatMap((protocol) =>
@@ -29,7 +33,7 @@ type Blocks = ReadonlyMap<number, readonly OpenPort[]>;
 export class OpenPorts {
   readonly map: number;
   readonly #blocks = new Map<string, Blocks>();
-  /** The VIPs whose reply blocks are fully open, whatever `#blocks` has for them. */
+  /** The VIPs that have all their reply ports open, whatever `#blocks` says about those blocks. */
   readonly #replying = new Set<string>();
 
   constructor(maxVips: number) {
@@ -48,7 +52,8 @@ export class OpenPorts {
     const wanted = Map.groupBy(ports, blockOf);
     const isFullyOpen = (id: number): boolean =>
       this.#replying.has(address) && REPLY_BLOCKS.includes(id);
-    // Kept equal to the kernel's entries, also if an update fails.
+    // `known` changes after each map update, so that it matches the kernel's entries even if an
+    // update fails.
     const known = new Map(this.#blocks.get(address));
     this.#blocks.set(address, known);
     for (const id of known.keys()) {

@@ -1,4 +1,8 @@
-/** The replies of VIPs on the interfaces beyond their first: `replies` in responder.bpf.c. */
+/**
+ * The ARP and NDP replies for VIPs that are answered on several interfaces. The reply for a VIP's
+ * first interface is in the map `vips`. Those for its further interfaces are in the map `replies`
+ * of responder.bpf.c, which this file maintains.
+ */
 import type { OtherReply } from '../../vip/responder.ts';
 import { KEY_BYTES } from '../bpf/fence-program.ts';
 import { createMap, deleteFromMap, type MapShape, MapType, updateMap } from '../bpf/syscall.ts';

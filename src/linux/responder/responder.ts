@@ -1,6 +1,7 @@
 /**
- * Loads and feeds responder.bpf.c. It shares no program and no map with the control-plane fence, so
- * it can fail alone, and a cluster without pools never loads it.
+ * Loads the *responder* (responder.bpf.c) and fills its maps. It is the eBPF program that answers
+ * ARP and NDP for Service VIPs, and fences them. It shares no program and no map with the
+ * control-plane fence, so it can fail alone, and a cluster without pools never loads it.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -54,7 +55,10 @@ function hash(name: string, keyBytes: number, valueBytes: number, maxEntries: nu
   return { type: MapType.hash, name, keyBytes, valueBytes, maxEntries };
 }
 
-/** struct service_vip. Has room for every allocation, and for a batch that replaces some. */
+/**
+ * The map of struct service_vip. It has room for the largest number of Service VIPs, plus a batch
+ * of new ones that replace some of them.
+ */
 const VIPS = hash('holdfast_svc', KEY_BYTES, 92, 4_352);
 const CLAIMS = hash('holdfast_claims', KEY_BYTES, 8, 256);
 const HOLD_MODES: MapShape = { ...VIPS, name: 'holdfast_kept', valueBytes: 4, growsOnDemand: true };
@@ -64,7 +68,10 @@ const OWN_MACS: MapShape = {
 };
 const CELLS: MapShape = { ...hash('holdfast_grant', 4, 8, CELL_COUNT), type: MapType.array };
 const NOT_HELD = Buffer.alloc(VIPS.valueBytes);
-/** Counts as held, but equals no interface index, because those are positive as signed integers. */
+/**
+ * The interface index for a VIP that is held, but answered on no interface. It is not 0, which
+ * means "not held", and equals no real index, because those are positive as signed integers.
+ */
 const NO_INTERFACE = 0xffff_ffff;
 const HOLD_MODE_VALUES = { kept: 1, adopted: 2 } as const;
 const HOLD_MODE_SOLE = 4;
@@ -76,7 +83,8 @@ export const ebpfResponders: ResponderHost = {
 
 /** Detaches any agent's responder. Returns descriptions of what was removed. */
 export function removeResponder(): string[] {
-  // First, because only the responder keeps translated packets from leaving.
+  // Egress is removed first. It gives pods' packets a VIP as their source, and only the responder
+  // keeps those from leaving a host that does not hold the VIP.
   return [...removeEgress(), ...detachResponders(() => true)];
 }
 
@@ -137,10 +145,13 @@ class EbpfResponder implements Responder {
   #inUse: readonly number[] = [];
   /** The interface on which the responder last could not run first. */
   #blocked: number | null = null;
-  /** The map key of each armed VIP. */
+  /** The map key of each VIP that the responder fences, whether or not this host holds it. */
   readonly #armed = new Map<string, Uint8Array>();
   #ownMacs: ReadonlySet<string> = new Set();
-  /** While it is staged, `#attached` lists where it will be attached. */
+  /**
+   * Whether the previous agent's responder still serves, and this one waits for `activate`.
+   * Meanwhile `#attached` lists the interfaces where it will be attached.
+   */
   #isStaged: boolean;
 
   constructor(log?: Logger, isStaged = false) {
@@ -191,7 +202,11 @@ class EbpfResponder implements Responder {
     this.#requireFirst(index);
   }
 
-  /** Without TCX, nothing gets ahead of some filters, which could hide packets from the fence. */
+  /**
+   * Throws if another program's tc filter runs before the responder, where it could hide packets
+   * from the fence. That can happen on kernels without TCX, where some kinds of filter cannot be
+   * overtaken.
+   */
   #requireFirst(index: number): void {
     const isBlocked = (each: Attachment): boolean => !each.hasTcx && each.isOutranked(index);
     if (this.#isStaged || !this.#attachments.some(isBlocked)) return;
@@ -212,7 +227,10 @@ class EbpfResponder implements Responder {
     }
   }
 
-  /** After `disarm`, the program may still be there and about to be detached. */
+  /**
+   * Attaches the program to an interface that is not in `#attached`. It does so even if the program
+   * is still there, because after `disarm` it may be about to be detached.
+   */
   #attach(index: number): void {
     if (this.#attached.has(index)) return;
     this.#attached.add(index);
@@ -300,7 +318,8 @@ class EbpfResponder implements Responder {
 
   leave(vips: readonly VipPlacement[]): void {
     this.shut();
-    // Only a VIP without a grant is yielded to another host's claim.
+    // Clear the grant, so that the responder gives a VIP up if another host claims it. It does that
+    // only for VIPs without a grant.
     this.#grant.clear();
     this.egress.leave(new Set(vips.map(({ address }) => address)));
     this.arm(vips);

@@ -1,4 +1,8 @@
-/** A file that tells the next agent, and `cleanup`, which VIPs the responder keeps by itself. */
+/**
+ * A file that lists this host's *sole* VIPs, for the next agent and for `holdfast cleanup`. No
+ * other member can hold such a Service VIP, so the responder, the eBPF program that answers for it,
+ * keeps it even without an agent.
+ */
 import { readFileSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -28,7 +32,8 @@ export function soleRecord(dataDir: string): SoleRecord {
     set(addresses) {
       if (addresses === latest) return writes;
       latest = addresses;
-      // In the background, because this thread renews the lease. A failure costs one interruption.
+      // The file is written in the background, because this thread renews the lease. A failure is
+      // ignored, because at worst it interrupts these VIPs once.
       writes = writes.then(() => write(addresses)).catch(() => undefined);
       return writes;
     },
@@ -47,7 +52,10 @@ function readLines(path: string): readonly string[] {
   }
 }
 
-/** False after a reboot. */
+/**
+ * Whether a responder is attached to any interface. After a reboot none is, although the file may
+ * still exist.
+ */
 export function hasResponder(): boolean {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   return linksWithProgram(socket, RESPONDER_FILTER).length > 0;

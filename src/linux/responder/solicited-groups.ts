@@ -14,7 +14,10 @@ const IPV6_JOIN_GROUP = 20;
 const IPV6_LEAVE_GROUP = 21;
 /** ff02::1:ff00:0/104 */
 const PREFIX = Buffer.from('ff0200000000000000000001ff', 'hex');
-/** `net.core.optmem_max` limits a socket to about 300 on older kernels. */
+/**
+ * The memberships are spread over several sockets, because on older kernels `net.core.optmem_max`
+ * limits one socket to about 300.
+ */
 const GROUPS_PER_SOCKET = 128;
 
 interface GroupSocket {
@@ -37,7 +40,8 @@ export class SolicitedGroups {
       const result = setSocketOption(fd, IPPROTO_IPV6, IPV6_JOIN_GROUP, request, request.length);
       check(result, `join the solicited-node group of ${address}`);
     };
-    // VIPs that share a group use different sockets, so the kernel counts the references.
+    // Several VIPs may share a group, but a socket can join it only once (EADDRINUSE). Each then
+    // uses a different socket, so the kernel stays in the group until the last of them has left.
     for (let at = 0; ; at++) {
       const owner = this.#sockets[at] ?? this.#open();
       if (owner.count >= GROUPS_PER_SOCKET) continue;

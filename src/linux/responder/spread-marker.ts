@@ -1,4 +1,7 @@
-/** A file that tells the next agent that the responder which it finds may be spreading. */
+/**
+ * A file that tells the next agent that the responder, the eBPF program that this agent leaves
+ * attached, may still be spreading a Service's connections over the nodes.
+ */
 import { existsSync } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -17,7 +20,8 @@ export function spreadMarker(dataDir: string): SpreadMarker {
   let writes: Promise<void> = Promise.resolve();
   return {
     set(isSpreading) {
-      // In the background, because this thread renews the lease. It is only a hint.
+      // The file is written in the background, because this thread renews the lease. A failure is
+      // ignored, because the file is only a hint.
       writes = writes
         .then(() => (isSpreading ? writeFile(path, '', { mode: 0o600 }) : rm(path)))
         .catch(() => undefined);

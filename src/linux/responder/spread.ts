@@ -1,4 +1,9 @@
-/** The agent's side of spread.h. */
+/**
+ * Maintains the maps of spread.h, the eBPF code that spreads a Service's connections over the
+ * nodes. When a packet belongs to a connection that this host does not know, that code *searches*
+ * for it by asking one member after another. Members broadcast *beacon* frames, which the code
+ * counts.
+ */
 import type { Work } from '../../base/slices.ts';
 import type {
   ConnectionCounts,
@@ -23,11 +28,14 @@ import { type EbpfHandovers, keyOf, u64 } from './handover.ts';
 const SLOTS = 2_048;
 const MAX_NODES = 128;
 const EPOCHS = 2 ** 15;
-/** As many as the TTLs of a search can count. */
+/**
+ * The most members that a search can ask. It counts its steps in the packet's TTL, which has room
+ * for no more.
+ */
 const USABLE_STEPS = 54;
 const HASHED_NODE = 1;
 const PEER_STATES = { unheard: 0, gone: 0, passive: 1, active: 2 } as const;
-/** ETH_P_802_EX1, the EtherType for local use, and "HFS1". */
+/** The start of a beacon after its MACs: ETH_P_802_EX1, the EtherType for local use, and "HFS1". */
 const BEACON = Buffer.from('88b548465331', 'hex');
 
 function hash(name: string, keyBytes: number, valueBytes: number, maxEntries: number): MapShape {
@@ -48,7 +56,10 @@ export class EbpfSpreads implements SpreadTable {
   };
   readonly attach: (index: number) => void;
   readonly #handovers: EbpfHandovers;
-  /** By interface and MAC, what reads a member's beacon counter into `#beaconCount`. */
+  /**
+   * For each interface and member MAC, a function that reads the number of that member's beacons
+   * into `#beaconCount`.
+   */
   readonly #readers = new Map<number, ReadonlyMap<string, () => boolean>>();
   readonly #beaconCount = Buffer.alloc(PEERS.valueBytes);
   #outages = 0;

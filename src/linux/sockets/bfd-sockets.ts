@@ -48,7 +48,8 @@ export class BfdSockets {
 
   open(peer: Peer, localAddress: string, onPacket: OnPacket): BfdSocket {
     const port = peer.multihop ? MULTIHOP_PORT : SINGLE_HOP_PORT;
-    // With the scope, because an interface that is recreated keeps its name but not its index.
+    // The key includes the interface index of a link-local address, because an interface that is
+    // recreated keeps its name but gets a new index, and needs a new listener.
     const key = scopedAddress(localAddress, port).join();
     const { ip } = splitZone(peer.address);
     const target = scopedAddress(peer.address, port);
@@ -89,7 +90,10 @@ function bindSourcePort(fd: number, localAddress: string, peer: Peer): void {
   }
 }
 
-/** Without SO_REUSEADDR, which would take packets away from a routing daemon on this host. */
+/**
+ * Opens the socket that receives BFD packets. It does not set SO_REUSEADDR, because it could then
+ * bind beside a routing daemon on this host, and take that daemon's packets away.
+ */
 function listen(address: string, port: number): Listener {
   const isSix = address.includes(':');
   return withRoutingSocket(address, 'udp', (fd) => {
@@ -101,14 +105,17 @@ function listen(address: string, port: number): Listener {
     socket.on('message', (packet, from) =>
       receivers.get(canonicalIp(splitZone(from.address).ip))?.(packet),
     );
-    // A failed receive is packet loss as well.
+    // A failed receive is packet loss, which BFD detects.
     socket.on('error', () => undefined);
     socket.bind({ fd });
     return { socket, receivers };
   });
 }
 
-/** A socket filter, because IP_MINTTL applies to TCP only and Node.js does not report the TTL. */
+/**
+ * Drops packets whose TTL is below 255, because a router has forwarded them. This needs a socket
+ * filter, because IP_MINTTL applies to TCP only and Node.js does not report the TTL.
+ */
 function dropForwardedPackets(fd: number, isSix: boolean): void {
   const program = isSix ? hopLimitFilter : ttlFilter;
   // struct sock_fprog

@@ -1,4 +1,7 @@
-/** The TCP connection to a BGP peer. Node.js cannot set the MD5 key before it sends the SYN. */
+/**
+ * The TCP connection to a BGP peer. It is opened with system calls, because Node.js cannot set the
+ * TCP MD5 key before it sends the SYN.
+ */
 import { Socket } from 'node:net';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
@@ -25,10 +28,17 @@ const TCP_MD5SIG = 14;
 const IFA_F_TEMPORARY = 0x01;
 const IFA_F_DEPRECATED = 0x20;
 const IFA_F_TENTATIVE = 0x40;
-/** Limits the CPU time that a peer with a full table can take from BFD and other sessions. */
+/**
+ * The pause after a large read. It limits the CPU time that a peer which sends a full routing table
+ * can take from BFD and other sessions.
+ */
 const READ_PAUSE_MS: Millis = 5;
 const BULK_BYTES = 4096;
-/** A peer that stops reading would keep routes that were withdrawn (RFC 9687). */
+/**
+ * The connection ends if the peer accepts no data for this long, or for the hold time if that is
+ * longer. A peer that has stopped reading would otherwise keep routes that we have withdrawn (RFC
+ * 9687).
+ */
 const MIN_SEND_TIMEOUT_MS: Millis = 30_000;
 
 interface Peer {
@@ -48,12 +58,15 @@ export interface ConnectionEvents {
 export type NextHops = Readonly<Record<IpFamily, string | null>>;
 
 export interface Connection {
-  /** Both have a zone if they are link-local. */
+  /** Both addresses have a zone, as in `fe80::1%eth1`, if they are link-local. */
   readonly peerAddress: string;
   readonly localAddress: string;
   /** Whether the TCP handshake has completed. Data sent earlier is queued. */
   isConnected(): boolean;
-  /** The local address unless it is link-local, and otherwise one of the same interface. */
+  /**
+   * The next hop to announce for each address family. It is the connection's local address if that
+   * is of the family and not link-local, and otherwise another address of the same interface.
+   */
   nextHops(): NextHops;
   send(bytes: Buffer): void;
   close(): void;
@@ -83,7 +96,8 @@ export function connectBgp(
   socket.on('end', () => closed('EOF'));
   socket.on('data', (bytes: Buffer) => {
     if (isClosed) return;
-    // Not after small reads: a reset during the pause would discard the peer's NOTIFICATION.
+    // Pause only after large reads. A small one may be followed by the peer's NOTIFICATION, which a
+    // reset during the pause would discard.
     if (bytes.length > BULK_BYTES) {
       socket.pause();
       clock.after(READ_PAUSE_MS, () => socket.resume());
@@ -151,8 +165,10 @@ function nextHopsOf(local: string, rows: readonly AddressRow[]): NextHops {
 }
 
 /**
- * The oldest stable address. After a prefix change, the old one stays deprecated for hours, while
- * the router no longer routes it. Skips /32 and /128 addresses, which may be VIPs.
+ * Chooses a next hop: the oldest address that is neither deprecated nor temporary, if there is one.
+ * Deprecated addresses come last because, after a prefix change, the old address stays for hours
+ * although the router no longer routes it. /32 and /128 addresses are skipped, because they may be
+ * VIPs.
  */
 function bestAddress(rows: readonly AddressRow[], family: IpFamily): string | null {
   const usable = rows.filter(

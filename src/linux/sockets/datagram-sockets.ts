@@ -30,7 +30,8 @@ const DISCARD_PORT = 9;
 /** @param address the VIP to bind to */
 export function createDatagramListeners(address: string): ListenerSockets {
   const isSix = address.includes(':');
-  // A connected socket accepts only its peer's datagrams, so the kernel rejects all others.
+  // To refuse datagrams and still keep the port, connect the socket to an unused peer. A connected
+  // socket accepts only its peer's datagrams, so the kernel rejects all others.
   const refuse = (fd: Fd): void => {
     const discardAddress = socketAddress(isSix ? '::1' : '127.0.0.1', DISCARD_PORT);
     check(connectSocket(fd, discardAddress, discardAddress.length), 'reserve a port');
@@ -55,7 +56,8 @@ export function createDatagramListeners(address: string): ListenerSockets {
 function boundSocket(address: string, port: number): Fd {
   const isSix = address.includes(':');
   const fd = check(socket(isSix ? AF_INET6 : AF_INET, DATAGRAM, 0), 'open a socket');
-  // Without the capability for this option, binding a local address still works.
+  // A transparent socket can bind the VIP while another host holds it. A failure for lack of the
+  // capability is ignored, because binding a local address still works.
   if (isSix) setSocketOption(fd, IPPROTO_IPV6, IPV6_TRANSPARENT, ONE, ONE.length);
   else setSocketOption(fd, IPPROTO_IP, IP_TRANSPARENT, ONE, ONE.length);
   setSocketOption(fd, SOL_SOCKET, SO_REUSEPORT, ONE, ONE.length);

@@ -36,10 +36,12 @@ const IP_MULTICAST_TTL = 33;
 const IPV6_UNICAST_HOPS = 16;
 const IPV6_MULTICAST_IF = 17;
 const IP_MULTICAST_LOOP = 34;
-/** Receivers drop packets that a router has forwarded. */
+/**
+ * The TTL must be 255. VRRP receivers drop packets with a lower one, because a router has forwarded
+ * those.
+ */
 const HOPS = u32(255);
 
-/** @throws OperatingError `interface-missing`, `no-own-address`, `kernel-refused` */
 interface Election {
   readonly interface: string;
   readonly source: string | null;
@@ -57,6 +59,7 @@ export interface ElectionSocket {
   close(): void;
 }
 
+/** @throws OperatingError `interface-missing`, `no-own-address`, `kernel-refused` */
 export function openElectionSocket(election: Election): ElectionSocket {
   const { interface: link, addresses, peers } = election;
   const index = interfaceIndex(link);

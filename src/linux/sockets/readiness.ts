@@ -27,12 +27,14 @@ export class ReadinessWatch {
   readonly #deps: ReadinessDeps;
   readonly #fds = new Set<number>();
   #foundAt: Millis = Number.NEGATIVE_INFINITY;
-  /** Runs while polling, with signals disabled. */
+  /**
+   * The timer of the next poll. It is set only under load, while the sockets' signals are disabled.
+   */
   #timer: Timer | null = null;
 
   constructor(deps: ReadinessDeps) {
     this.#deps = deps;
-    // Never removed, because an unhandled SIGIO would kill the process.
+    // The handler is never removed, because an unhandled SIGIO would kill the process.
     if (process.listenerCount('SIGIO', onSignal) === 0) process.on('SIGIO', onSignal);
     watches.add(this);
   }
@@ -47,7 +49,7 @@ export class ReadinessWatch {
     this.#deps.clock.after(0, () => this.signaled());
   }
 
-  /** Before `fd` is closed. */
+  /** Stops watching `fd`. Call this before closing it. */
   remove(fd: number): void {
     this.#fds.delete(fd);
   }
@@ -83,7 +85,7 @@ export class ReadinessWatch {
         return;
       }
       for (const fd of this.#fds) setAsync(fd, true);
-      // Data that arrived in between raised no signal.
+      // Data that arrived between the last poll and enabling the signals raised no signal.
       this.signaled();
     });
   }

@@ -1,6 +1,7 @@
 /**
- * Finds the router at the other end of an unnumbered link by its router advertisements (RFC 4861).
- * The router learns this host's link-local address the same way, and refuses a session until then.
+ * Finds the BGP router at the other end of an unnumbered link, one with only IPv6 link-local
+ * addresses, by its router advertisements (RFC 4861). The router learns this host's link-local
+ * address the same way, and refuses a session until then.
  */
 import { OperatingError } from '../../base/errors.ts';
 import { formatIp, isLinkLocal6 } from '../../base/ip.ts';
@@ -16,7 +17,10 @@ const ROUTER_ADVERTISEMENT = 134;
 const ADVERTISEMENT_BYTES = 16;
 const MAX_READS_PER_CALL = 1_024;
 
-/** All other fields are zero. A router lifetime of zero offers no default route. */
+/**
+ * This host's router advertisement. All fields but the type are zero, including the router
+ * lifetime, so it offers no default route.
+ */
 const advertisement = Buffer.alloc(ADVERTISEMENT_BYTES).fill(ROUTER_ADVERTISEMENT, 0, 1);
 const solicitation = Buffer.alloc(8).fill(ROUTER_SOLICITATION, 0, 1);
 

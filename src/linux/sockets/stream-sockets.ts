@@ -122,7 +122,10 @@ export function tuneConnection(connection: Socket): void {
   if (fd !== null) setConnectionOptions(fd);
 }
 
-/** @param offers the sk_lookup listener map (bpf/steering.ts), if steering uses it */
+/**
+ * @param offers the map in which listeners register, if an sk_lookup program directs the VIP's
+ *   connections to them (bpf/steering.ts)
+ */
 export function createListenerSockets(offers: Fd | null = null): ListenerSockets {
   const withdrawals = new Map<Fd, () => void>();
   return {
@@ -133,8 +136,9 @@ export function createListenerSockets(offers: Fd | null = null): ListenerSockets
     listen(port) {
       const fd = boundSocket(port);
       setConnectionOptions(fd);
-      // Steered connections have the VIP's port. Without SO_REUSEADDR, they would keep a local API
-      // server from binding it.
+      // Connections that the sk_lookup program directs to this listener keep the VIP's port as
+      // their local port. Without SO_REUSEADDR, they would keep a local API server from binding
+      // that port.
       if (offers !== null) setOption(fd, SOL_SOCKET, SO_REUSEADDR, 1);
       try {
         check(listenSocket(fd, BACKLOG), `listen on port ${port}`);
@@ -163,8 +167,9 @@ function boundSocket(port: number): Fd {
   const six = socket(AF_INET6, STREAM, 0);
   const fd = six >= 0 ? six : check(socket(AF_INET, STREAM, 0), 'open a socket');
   if (six >= 0) setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
-  // Sockets of this user share the port, also with what an earlier process left in TIME_WAIT.
-  // SO_REUSEADDR would let any user bind the port while nothing listens on it.
+  // SO_REUSEPORT lets only this user's sockets share the port, including those that an earlier
+  // process left in TIME_WAIT. SO_REUSEADDR is not used here, because it would let any user bind
+  // the port while nothing listens on it.
   setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1);
   const address = socketAddress(six >= 0 ? '::' : '0.0.0.0', port);
   if (bind(fd, address, address.length) === 0) return fd;
@@ -288,7 +293,10 @@ function createPipe(): Pipe | null {
   };
 }
 
-/** epoll(7); the tag travels in the upper half of the event's data. */
+/**
+ * A poller based on epoll(7). Each event's 64-bit data holds the descriptor in its lower half, and
+ * the caller's tag in its upper half.
+ */
 function createPoller(): Poller {
   const poll = check(epollCreate(0x80000), 'create an epoll instance');
   const events = new Uint8Array(EVENTS * EVENT_WORDS * 4);
@@ -309,7 +317,7 @@ function createPoller(): Poller {
       const count = epollWait(poll, events, EVENTS, Math.ceil(maxMs));
       if (count < 0 && lastErrno() !== Errno.EINTR) check(count, 'wait for sockets');
       for (let at = 0; at < count * EVENT_WORDS; at += EVENT_WORDS) {
-        // The bits of `Readiness` are the kernel's own.
+        // The event mask needs no conversion, because `Readiness` uses the same bits as epoll.
         onEvent(words[at + DATA_WORD] ?? 0, words[at + DATA_WORD + 1] ?? 0, words[at] ?? 0);
       }
     },

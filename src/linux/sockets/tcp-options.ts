@@ -15,7 +15,10 @@ const TCP_RTO_MIN_US = 45;
 const TCP_DELACK_MAX_US = 46;
 
 const RESEND_MICROSECONDS = 20_000;
-/** Otherwise the peer's delayed ACK would look like a loss. */
+/**
+ * The longest delay of an ACK. It must stay below the retransmission timeout above, or the peer
+ * would take a delayed ACK for a loss.
+ */
 const ACKNOWLEDGE_MICROSECONDS = 5_000;
 
 /** A connection ends if data or keepalive probes stay unacknowledged for this long. */

@@ -13,7 +13,7 @@ export interface WakeupEnds {
 
 export class Wakeup {
   readonly ends: WakeupEnds;
-  /** 1 after a ring, so that checking needs no system call. */
+  /** Set to 1 by {@link ring}, so that checking for a wakeup needs no system call. */
   readonly #rung: Int32Array;
   readonly #drain = new Uint8Array(8);
 
@@ -32,7 +32,10 @@ export class Wakeup {
     writeBytes(this.ends.fd, ONE, ONE.length);
   }
 
-  /** The descriptor is readable. */
+  /**
+   * Records a wakeup in shared memory. A thread that finds the descriptor readable calls this, so
+   * that {@link wasSignaled} reports the wakeup and drains the descriptor.
+   */
   note(): void {
     Atomics.store(this.#rung, 0, 1);
   }

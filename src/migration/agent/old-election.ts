@@ -1,7 +1,8 @@
 /**
- * While a migration can be rolled back, the old tool still runs on other hosts. The VIP's holder
- * advertises the highest priority in that tool's election, so that they remain backups. It only
- * sends: the lease alone decides the holder.
+ * While a migration from keepalived can be rolled back, keepalived (the *old tool*) still runs on
+ * other hosts. The VIP's holder advertises the highest priority in keepalived's VRRP election, so
+ * that those hosts remain backups and do not take the VIP. The holder only sends advertisements,
+ * and reads none: the lease alone decides who holds the VIP.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -9,7 +10,10 @@ import type { Logger } from '../../base/log.ts';
 import type { MigrationRecord } from '../record.ts';
 import { type OpenElectionSocket, VrrpAdvertiser } from '../vrrp-advertiser.ts';
 
-/** A backup waits at least three advertisement intervals before it takes over. */
+/**
+ * How often to check whether this host must advertise. This is often enough, because a VRRP backup
+ * waits at least three advertisement intervals before it takes over.
+ */
 export const POLL_EVERY_MS: Millis = 1_000;
 
 export interface OldElectionDeps {

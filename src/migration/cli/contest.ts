@@ -1,6 +1,6 @@
 /**
- * Wins the old tool's own election, so that it releases the VIP: VRRP for keepalived, the
- * Kubernetes Lease for kube-vip.
+ * Wins the election of the tool that Holdfast replaces, so that this old tool releases the VIP. The
+ * election is VRRP for keepalived, and a Kubernetes Lease for kube-vip.
  */
 
 import { openElectionSocket } from '../../linux/sockets/election-socket.ts';
@@ -13,9 +13,12 @@ import { ClusterApi } from './kubernetes/api.ts';
 export interface Contest {
   /** Makes this host win the election, and keep winning it. */
   begin(): Promise<void>;
-  /** Why the other hosts may not see that, or null. */
+  /** Why the old tool on other hosts may not see that this host has won, or null. */
   readonly problem: string | null;
-  /** Call before this process exits. The other hosts remain backups. */
+  /**
+   * Call before this process exits. It does not give up the election, so the old tool on other
+   * hosts still does not take the VIP.
+   */
   leave(): Promise<void>;
   /** Lets this host's old tool win next. */
   handBack(): Promise<void>;
@@ -38,7 +41,8 @@ export async function openContest(
   return {
     begin: () => holder.hold(),
     leave: () => holder.leave(),
-    // kube-vip's identity is its node name, and it resumes a Lease that names it.
+    // Write the identity of this host's kube-vip, by default its node name, into the Lease.
+    // kube-vip resumes a Lease that names it.
     handBack: () => holder.handTo(lease.identity ?? node.toLowerCase()),
     get problem() {
       return holder.problem;
@@ -46,7 +50,10 @@ export async function openContest(
   };
 }
 
-/** After `leave`, the holder's agent continues to advertise. */
+/**
+ * The contest for keepalived. `leave` can simply stop advertising, because the agent on the VIP's
+ * holder continues to do so (agent/old-election.ts).
+ */
 function byVrrp(speaker: VrrpAdvertiser): Contest {
   return {
     begin: async () => speaker.speak(FAST_ADVERT_MS),

@@ -25,7 +25,10 @@ export interface Wait {
   readonly otherwise: () => OperatingError;
 }
 
-/** Polls until `condition` is true. One late reply from a busy agent must not undo a migration. */
+/**
+ * Polls until `condition` is true. If a request to the agent times out, it is tried again, because
+ * one late reply from a busy agent must not make the migration fail and be undone.
+ */
 export async function waitUntil(
   clock: Clock,
   condition: () => Promise<boolean> | boolean,
@@ -56,7 +59,10 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
   );
 }
 
-/** Any member will do: this one may be busy, and have handed the VIPs over. */
+/**
+ * Waits until each VIP has a holder. That may be any member, because this host may have been busy
+ * and have passed the VIPs to another.
+ */
 export async function waitForHolder(
   deps: MigrationDeps,
   vips: readonly string[],

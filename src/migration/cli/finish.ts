@@ -17,8 +17,10 @@ export interface Finished {
 }
 
 /**
- * Keeps a load balancer that is still in use according to its sockets. Its file cannot show clients
- * of a wildcard listener, other configuration files, or changes since `migrate run`.
+ * Updates the record so that `finish` keeps HAProxy or nginx if its sockets show that it still
+ * serves anything but the migrated frontends. Its configuration file cannot show that: the file
+ * says nothing about the addresses that clients of a wildcard listener use, about other
+ * configuration files, or about changes since `migrate run`.
  */
 export async function withBalancersInUse(
   deps: MigrationDeps,
@@ -78,7 +80,7 @@ export async function finish(
   const kept = [keepalived, haproxy, nginx, kubeVip].flatMap((from) => {
     if (from === null) return [];
     const usual = keptAs(from);
-    // Moved when the old tool was stopped.
+    // The file may have been renamed already, when the old tool was stopped.
     if (!existsSync(from)) return existsSync(usual) ? [{ from, to: usual }] : [];
     const to = existsSync(usual) ? freeName(usual) : usual;
     renameSync(from, to);
@@ -88,7 +90,7 @@ export async function finish(
   return { kept };
 }
 
-/** Never overwrites an earlier copy. */
+/** An unused name for a renamed file, so that an earlier copy is never overwritten. */
 function freeName(path: string): string {
   let count = 2;
   while (existsSync(`${path}.${count}`)) count++;

@@ -24,7 +24,8 @@ export async function inspectInterfaces(
   instances: readonly VrrpInstance[],
 ): Promise<Interfaces> {
   const moving = new Set(vips.map(({ address }) => address));
-  // The subnets that the old tool adds disappear with it.
+  // Ignore the VIPs that the old tool has put on the interfaces. Their subnets disappear with that
+  // tool, and so must not decide the interface.
   const links = hostLinks(clock).map((link) => {
     return { ...link, addresses: link.addresses.filter(({ address }) => !moving.has(address)) };
   });

@@ -13,7 +13,10 @@ import type { OldServices } from '../../kubernetes/services.ts';
 import { blocker, type Remark } from '../../source.ts';
 import { withVipServices } from './pool-edits.ts';
 
-/** It only names the Lease of kube-vip's election. */
+/**
+ * Holdfast ignores this annotation, but that is no obstacle to a migration, because it only names
+ * the Lease of kube-vip's election.
+ */
 const leaseAnnotation = 'kube-vip.io/leaseName';
 
 export interface KeptService extends Service {
@@ -32,7 +35,10 @@ export interface ControlPlane {
   readonly apiPorts: readonly number[];
 }
 
-/** With `defaults`, as for kube-vip, addresses outside all pools get pools of their own. */
+/**
+ * Predicts which of the old tool's Services keep their addresses. If `old.defaults` is set, as it
+ * is for kube-vip, new pools with those settings are made for addresses that are outside all pools.
+ */
 export function adoptionOf(
   old: OldServices & { readonly defaults?: PoolDefaults },
   objects: readonly Field[],
@@ -108,7 +114,8 @@ export function adoptionOf(
     });
     if (service.egress && why) remarks.push(blocker(object, what, `loses its egress: ${why}`));
   }
-  // MetalLB serves the Services that kube-vip is told to ignore.
+  // When migrating from a tool other than kube-vip, report the Services annotated with
+  // `kube-vip.io/ignore`. MetalLB serves them, but Holdfast honors the annotation and would not.
   for (const { object, service } of old.defaults === undefined ? all : []) {
     if (!service.isIgnored || service.ingress.length === 0) continue;
     const why = 'Holdfast would not serve it; remove its annotation kube-vip.io/ignore';
@@ -117,7 +124,10 @@ export function adoptionOf(
   return { pools, kept, remarks };
 }
 
-/** For a pool that is made for the Service's address. */
+/**
+ * The interface for a pool that is made for this Service's address: the one that the Service names
+ * if that is usable, and otherwise the default.
+ */
 function interfaceOf({ interface: name = '' }: Service, defaults: PoolDefaults): string | null {
   const isUsable = /^[\w.-]{1,15}$/.test(name) && name !== nowhere && !defaults.announce;
   return isUsable ? name : defaults.interface;

@@ -1,4 +1,7 @@
-/** The Kubernetes API as a migration uses it: often through the VIP that is being moved. */
+/**
+ * A client of the Kubernetes API for migrations. It retries failed requests, because it often
+ * reaches the API through the very VIP that is being moved.
+ */
 
 import { type Clock, type Millis, sleep } from '../../../base/clock.ts';
 import { OperatingError } from '../../../base/errors.ts';
@@ -73,7 +76,10 @@ export class ClusterApi {
   }
 }
 
-/** In findings, `kind.namespace.name` stands in for the file. */
+/**
+ * Wraps an object from the API. Findings usually name the file that they are about. This object has
+ * none, so they name it as `kind.namespace.name`.
+ */
 function located(value: unknown): Field {
   const object = new Field(value, '');
   const parts = [object.at('kind').text.toLowerCase(), namespaceOf(object), objectName(object)];

@@ -51,7 +51,8 @@ export async function returnToKubernetes(
     await edit((spec) => withPools(spec, pools));
     throw error;
   }
-  // First, because a controller without pools would clear the addresses that it has assigned.
+  // Disconnect from Kubernetes before removing the pools, because a running controller without
+  // pools would clear the addresses that it has assigned to the Services.
   const isInUse = pools.length < all.length;
   const hadServices = pools.length > 0 || open.some(({ address }) => migrated.includes(address));
   if (hadServices && !isInUse && !wasConnected) await agent.disconnectKubernetes();

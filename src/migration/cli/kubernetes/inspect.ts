@@ -167,7 +167,8 @@ async function adopted<T extends KubernetesTool>(
   const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`;
   const objects = await api.list('Service', `/api/v1${scope}/services`);
   const { pools, kept, remarks } = adoptionOf(tool.services, objects, reserved, controlPlane);
-  // Behind a control-plane VIP, the kubeconfig's host says nothing about a Service.
+  // If the kubeconfig reaches the API through a control-plane VIP, its host is no sign that the API
+  // depends on a Service's address, so it is not checked.
   const isVip = controlPlane?.vips.some(({ address }) => address === api.host);
   const endpoints = apiServiceFindings(objects, tool.services, isVip ? undefined : api.host);
   return {
@@ -187,7 +188,10 @@ function configMapPath(provider: Field | undefined): string {
   return `/api/v1/namespaces/${namespace}/configmaps/${variable('KUBEVIP_CONFIG_MAP', 'kubevip')}`;
 }
 
-/** Replaces a DNS name by the addresses that `dns_mode` selects. */
+/**
+ * If kube-vip's VIP is given as a DNS name, replaces the name by its addresses. kube-vip's setting
+ * `dns_mode` selects their address family.
+ */
 export async function resolved(tool: KubeVip, resolve = resolveVipName): Promise<KubeVip> {
   if (tool.named === undefined) return tool;
   const { name, dnsMode, vip } = tool.named;

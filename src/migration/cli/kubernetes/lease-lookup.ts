@@ -18,7 +18,8 @@ export async function writableLease(
 ): Promise<LeaseName> {
   const lease = await findLease(clock, api, installation, workload);
   const path = leasePath(lease);
-  // Writing it back changes nothing, and even a conflict proves the permission.
+  // Test the permission by writing the Lease back unchanged. Even a conflict (409) proves that the
+  // write is allowed.
   const { status } = await api.ask('PUT', path, (await api.call('GET', path))?.value);
   if (status === 200 || status === 409) return lease;
   throw refusal(
@@ -27,7 +28,10 @@ export async function writableLease(
   );
 }
 
-/** The live workload supplies the namespace that Helm values and some manifests leave out. */
+/**
+ * Finds kube-vip's Lease. Helm values and some manifests leave out the namespace, so it is taken
+ * from `workload`, kube-vip's object in the cluster, if there is one.
+ */
 async function findLease(
   clock: Clock,
   api: ClusterApi,
@@ -36,7 +40,8 @@ async function findLease(
 ): Promise<LeaseName> {
   const lease = leaseOf(settings, workload ?? object);
   if ((await api.call('GET', leasePath(lease))) !== null) return lease;
-  // Older versions always use `cp_namespace`.
+  // Older versions of kube-vip always keep the Lease in the namespace of their setting
+  // `cp_namespace`.
   const older = { ...lease, namespace: configuredNamespace(settings) };
   const spec = settings.get('vip_leasename').text.includes('/')
     ? undefined
@@ -49,7 +54,10 @@ async function findLease(
   );
 }
 
-/** Without `vip_nodename`, kube-vip takes the host name for the name of its node. */
+/**
+ * The name under which this host's kube-vip holds the Lease. It is the setting `vip_nodename`, and
+ * without that setting, the host name.
+ */
 export function identityOf(
   { settings }: Installation,
   node: string | undefined,

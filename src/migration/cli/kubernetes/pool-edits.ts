@@ -31,7 +31,10 @@ export function withoutPools({ pools = [], ...spec }: Spec, names: readonly stri
   return { ...spec, ...(others.length > 0 && { pools: others }) };
 }
 
-/** Opens each VIP to the Services that have its address. */
+/**
+ * Lets the Services that already use a control-plane VIP's address share that VIP, by listing them
+ * in its `services`.
+ */
 export function withVipServices<T extends Pick<Spec, 'vips'>>(
   spec: T,
   users: readonly { readonly key: string; readonly ingress: readonly string[] }[],
@@ -55,7 +58,10 @@ export function withRouting(spec: Spec, { bgp, routes }: RoutingSpec): Spec {
   };
 }
 
-/** A router accepts one session per host, so an idle one would lock the old tool out. */
+/**
+ * Removes the BGP peers and route settings if no VIP or pool uses them. A router accepts one BGP
+ * session per host, so an idle session of Holdfast's would keep the old tool from connecting.
+ */
 export function withoutIdleRouting({ bgp, routes, ...spec }: Spec): Spec {
   const used = new Set(announcements(spec).map(({ announce }) => announce));
   return {

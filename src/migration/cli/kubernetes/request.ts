@@ -10,7 +10,11 @@ import {
   TooLargeError,
 } from '../../../services/controller/client.ts';
 
-/** Every success has status 200. @throws OperatingError `api-unreachable`, TooLargeError */
+/**
+ * Sends one request. Every success is reported as status 200.
+ *
+ * @throws OperatingError `api-unreachable`, TooLargeError
+ */
 export type AskApi = (
   method: Method,
   path: string,
@@ -21,7 +25,8 @@ export type AskApi = (
 const LIMIT_MS: Millis = 3_000;
 
 export function apiClient(clock: Clock, config: ClientConfig): AskApi {
-  // The controller recognizes the Service status that it wrote by its own user agent.
+  // The user agent differs from the controller's, because the controller uses its own to recognize
+  // the Service statuses that it has written.
   const client = new Client(config, { keepAlive: false, userAgent: 'holdfast-migrate' });
   return async (method, path, body, options) => {
     const abort = new AbortController();

@@ -1,4 +1,6 @@
-/** The pools and BGP peers of a plan as Holdfast's Kubernetes resources. Pure. */
+/**
+ * Converts the pools and BGP peers of a migration plan into Holdfast's Kubernetes resources. Pure.
+ */
 import { OperatingError } from '../../../base/errors.ts';
 import { specBody } from '../../../cluster/spec/document.ts';
 import { resourceApiVersion as apiVersion, type Kind } from '../../../services/resources/kinds.ts';
@@ -6,7 +8,10 @@ import type { OldServices, PeerPassword } from '../../kubernetes/services.ts';
 import type { Plan } from '../../plan.ts';
 import { blocker, note, type Remark } from '../../source.ts';
 
-/** Where a password that had no Secret is expected. */
+/**
+ * If the old configuration kept a BGP password outside a Secret, the operator is asked to create
+ * one in this namespace.
+ */
 const secretNamespace = 'kube-system';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -20,7 +25,10 @@ export interface Resource {
 
 export interface ResourcePlan {
   readonly resources: readonly Resource[];
-  /** The plan's findings, with those about password files replaced. */
+  /**
+   * The plan's findings. Those about BGP password files are replaced by findings about Secrets,
+   * which the resources use instead.
+   */
   readonly remarks: readonly Remark[];
 }
 
@@ -70,7 +78,10 @@ export function resourcePlanOf(
   };
 }
 
-/** The class is a setting of the installation, so no resource carries it. */
+/**
+ * Tells the operator how to keep the old tool's `loadBalancerClass`. The class is a setting of
+ * Holdfast's installation, so none of the resources can carry it.
+ */
 function classFindings(services: OldServices | null): Remark[] {
   if (services === null) return [];
   const { loadBalancerClass, isDefault } = services;

@@ -1,4 +1,7 @@
-/** Returns routed VIPs to kube-vip. No interface shows its takeover, so their ports are probed. */
+/**
+ * Returns routed VIPs to kube-vip in a rollback. No interface shows that kube-vip has taken a
+ * routed VIP, so this probes the VIPs' frontend ports instead.
+ */
 import { type Millis, sleep } from '../../../base/clock.ts';
 import { applyEditBy } from '../../../cli-common/spec-change.ts';
 import type { MigrationRecord } from '../../record.ts';
@@ -9,7 +12,11 @@ import { joined, only, without } from '../spec-edits.ts';
 import { withoutIdleRouting } from './pool-edits.ts';
 import { currentSpec } from './service-takeover.ts';
 
-/** Until then, a member that has not applied the change yet may answer, or remove the VIP. */
+/**
+ * How long to wait after removing the VIPs from the spec, before kube-vip is started. A member that
+ * has not applied the change yet could still answer the probes, or remove the VIP that kube-vip
+ * adds.
+ */
 const RELEASED_AFTER_MS: Millis = 1_000;
 const ANSWERS_WITHIN_MS: Millis = 50_000;
 
@@ -28,7 +35,8 @@ export async function returnRouted(
     );
     return probes.length === 0 || (await Promise.all(probes)).includes('open');
   };
-  // Before the release, because the API may be reachable only through the VIP.
+  // Give the Lease back to kube-vip before releasing the VIP, because the Kubernetes API may be
+  // reachable only through the VIP.
   await contest.handBack();
   printLine('releasing the VIP …');
   await applyEditBy(agent, { yes: true }, (spec) => withoutIdleRouting(without(spec, vips)));

@@ -1,6 +1,7 @@
 /**
- * Moves Services to Holdfast. Their addresses are first adopted in parked pools, and announced only
- * when the old tool no longer answers for them.
+ * Moves Services from the old load balancer to Holdfast, in two steps. Holdfast first imports their
+ * addresses into *parked* pools, which are in the spec but which no member announces. It announces
+ * the addresses only when the old tool no longer answers for them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Millis } from '../../../base/clock.ts';
@@ -120,7 +121,8 @@ export async function adoptServices(deps: MigrationDeps, move: ServiceMove): Pro
   );
   if (!(await agent.kubernetesStatus()).connected) {
     const { cluster } = await agent.status({ linearizable: false });
-    // Discovered backends could change the data path of the API frontend.
+    // `addsBackends` is off, because API servers that are discovered through Kubernetes could
+    // change the data path of the API frontend.
     await agent.connectKubernetes({
       ...(await createAccount(move.kubeconfig, cluster.id)),
       loadBalancerClass,
@@ -155,7 +157,7 @@ export async function removeLeftovers(deps: MigrationDeps, move: ServiceMove): P
   }
 }
 
-/** Without the control-plane VIPs, which Holdfast already holds. */
+/** The Services' addresses, except for control-plane VIPs, which Holdfast already holds. */
 async function addressesOf(deps: MigrationDeps, { services }: ServiceMove): Promise<string[]> {
   const vips = new Set((await currentSpec(deps)).vips.map(({ address }) => address));
   return [...new Set(services.flatMap(({ ingress }) => ingress)).difference(vips)];
