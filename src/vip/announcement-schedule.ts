@@ -6,11 +6,13 @@
 import type { Millis } from '../base/clock.ts';
 
 /**
- * The burst's times after the claim. The later ones are for a switch port that is still coming up.
+ * When the announcements of a burst are sent, counted from the claim. The later ones help if the
+ * switch port was still coming up, and has dropped the first ones.
  */
 const BURST_MS: readonly Millis[] = [0, 100, 500, 1000, 2000];
 /**
- * The interval of refreshes. Linux trusts a neighbor's address for 15 to 45 s, and this is less.
+ * The interval between refreshes. It is shorter than the 15 to 45 s for which a Linux host trusts a
+ * cached MAC address.
  */
 const REFRESH_MS: Millis = 10_000;
 

@@ -34,12 +34,14 @@ export const BATCH_SIZE = 32;
 export const BATCH_PAUSE_MS: Millis = 2;
 
 /**
- * A host that keeps claiming a VIP must not use up the budget. So only one defense of a VIP in this
- * time gets the urgency `defense`, and further ones get the lower `failover`.
+ * If another host keeps claiming a VIP, this host's defenses must not use up the budget. So within
+ * this time, only one defense of a VIP is sent with the high urgency `defense`. Further defenses
+ * get the next lower urgency, which is called `failover`.
  */
 const URGENT_DEFENSE_MS: Millis = 900;
 /**
- * Only one defense of a VIP in this time is sent in all {@link forms}. The others send the first.
+ * An announcement consists of up to three frames, its {@link forms}. Within this time, only one
+ * defense of a VIP sends all of them. Further defenses send only the form `first`.
  */
 const FULL_DEFENSE_MS: Millis = 10_000;
 
@@ -51,7 +53,11 @@ const FULL_DEFENSE_MS: Millis = 10_000;
  *   announcements still learns the VIP's MAC address from that request.
  */
 const forms = ['first', 'reply', 'gateway'] as const;
-/** For each stage of the schedule, the urgency of the form `first` and that of the other forms. */
+/**
+ * For each stage of a VIP's announcement schedule, two urgencies: one for the frame of the form
+ * `first`, and one for the frames `reply` and `gateway`. The stage `first` is the announcement at
+ * the claim, `burst` is its quick repetitions, and `refresh` is the periodic ones.
+ */
 const urgencyByStage = {
   first: ['claim', 'failover'],
   burst: ['failover', 'repeat'],

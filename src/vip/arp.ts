@@ -106,7 +106,9 @@ export function arpClaimant(address: string, frame: Uint8Array, asker?: string):
 }
 
 /**
- * Like {@link arpClaimant}, but ignores replies to ARP probes, which the probe's sender handles.
+ * If the frame says that some host has `address`, returns that host's MAC address, and else null.
+ * Unlike {@link arpClaimant}, this ignores a reply to an ARP probe, because the code that sent the
+ * probe handles its replies.
  */
 export function arpUnsolicitedClaimant(address: string, frame: Uint8Array): string | null {
   const packet = decodeArp(frame);

@@ -41,7 +41,10 @@ export interface ConflictProbeDeps {
 
 interface NonMember {
   readonly mac: string;
-  /** Whether it forbids a claim. False if this host already held the VIP when the reply came. */
+  /**
+   * Whether the non-member's reply forbids this host to claim the VIP. False if this host already
+   * held the VIP when the reply came.
+   */
   readonly blocks: boolean;
 }
 
@@ -84,7 +87,8 @@ export class ConflictProbe {
   }
 
   /**
-   * Whether a probe has been sent whose prompt replies are still unread. A claim waits for them.
+   * Whether this host has sent a probe, and has not yet read the replies that came back at once. It
+   * must not claim a VIP until it has read them.
    */
   get awaitsReplies(): boolean {
     return this.#unreadLinks > 0;

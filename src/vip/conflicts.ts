@@ -45,8 +45,9 @@ export interface ConflictDeps {
   readonly staleLeaseMs: () => Millis;
   /**
    * Whether the cluster has only one voter. That voter is its own quorum, so an acknowledged
-   * heartbeat proves nothing: it may run from an old disk image while another member leads. It
-   * therefore never defends against a member.
+   * heartbeat does not prove that it is the rightful holder: it may have been started from an old
+   * disk image, while another member leads. So when another member claims the VIP, a sole voter
+   * always releases its VIPs instead of defending them.
    */
   readonly isSoleVoter: () => boolean;
   /**
@@ -76,8 +77,9 @@ interface Conflict {
 }
 
 /**
- * A series of claims of one VIP by one member. Its length tells a resumed machine from a lasting
- * conflict. A new series begins in a new term, or after {@link FORGET_AFTER_MS} without a claim.
+ * A series of claims of one VIP by one other member. If the series lasts no longer than a lease,
+ * that member has probably just resumed from a pause. A longer series shows a lasting conflict. A
+ * new series begins in a new term, or after {@link FORGET_AFTER_MS} without a claim.
  */
 interface Dispute {
   readonly term: number;

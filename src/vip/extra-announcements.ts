@@ -15,8 +15,9 @@ export class ExtraAnnouncements {
   readonly #clock: Clock;
   readonly #announce: (address: string) => void;
   /**
-   * By VIP, the earliest and the latest time for which an announcement has been requested. Requests
-   * for times in between are dropped, because the last announcement corrects the same clients.
+   * By VIP, the earliest and the latest time for which an announcement has been requested. A
+   * request for a time between the two is dropped: any client that it would have corrected is also
+   * corrected by the announcement at the latest time.
    */
   readonly #due = new Map<string, readonly [first: Millis, last: Millis]>();
   #timer: Timer | null = null;

@@ -26,7 +26,8 @@ export interface GatewayRoute {
   /** Whether this host has an address of the family on the link. */
   readonly hasAddress: boolean;
   /**
-   * Whether the members reach each other over this interface. Traffic between pods may then too.
+   * Whether the members reach each other over this interface. If so, traffic between pods on
+   * different nodes may use the interface too.
    */
   readonly isNodeLink: boolean;
 }
@@ -39,7 +40,10 @@ export interface RouteFacts {
    * subnet, it cannot tell which clients to answer directly.
    */
   readonly hasSubnet: boolean;
-  /** Another program's routing rule that matches the pool's marks. */
+  /**
+   * A routing rule of another program that also matches the packet marks of this pool; null if
+   * there is none.
+   */
   readonly clashingRule: string | null;
 }
 

@@ -116,7 +116,8 @@ export class Guard {
   }
 
   /**
-   * The held VIPs that clients can reach through an interface which the fence cannot cover at once.
+   * Returns the held VIPs that are *exposed*: clients can reach them through an interface that has
+   * no fence for them yet, and that can get one only from a run of `nft` in the background.
    */
   exposed(vips: readonly VipPlacement[], links: readonly Link[]): readonly string[] {
     return [...new Set(this.#exposedOf(this.#coverage(vips, links)).map(({ address }) => address))];

@@ -29,7 +29,10 @@ import type {
 } from './ports.ts';
 import { Reports } from './reports.ts';
 
-/** Refreshes come in larger batches than claims, because a refresh sends no announcement. */
+/**
+ * How many addresses have their lifetime renewed in one batch. This is more than in a batch of
+ * claims, because a refresh sends no announcement.
+ */
 const REFRESH_BATCH_SIZE = 4 * BATCH_SIZE;
 
 export interface HeldVipsDeps extends HoldDeps {
@@ -217,9 +220,9 @@ export class HeldVips {
   }
 
   /**
-   * Sets the timer that releases the VIPs `marginMs` before the deadline (R10). Each renewal
-   * replaces the timer. Letting an outdated timer fire and then setting a new one would also work,
-   * but those wake-ups would cost an idle host more CPU.
+   * Sets the timer that releases the VIPs `marginMs` before the deadline (R10). Each renewal of the
+   * lease cancels the timer and sets a new one. The alternative is to let the old timer fire, and
+   * set a new one only then, but those wake-ups would cost an idle host more CPU.
    */
   scheduleRelease(): void {
     this.announcer.renew?.(this.#hold.deadline);

@@ -12,9 +12,9 @@ import type { Fence, LeaseExtender, VipDesired } from './ports.ts';
 
 const LEASE_OVER = 'the lease has expired';
 /**
- * A VIP is added with a lifetime, so that the kernel deletes it if the agent is gone. The agent
- * refreshes the lifetime every second. It lasts this much longer than the lease, so that two missed
- * refreshes do not remove a VIP whose lease is valid.
+ * A VIP's address is added with a lifetime, so that the kernel deletes the address if the agent is
+ * gone. The agent renews the lifetime every second. The lifetime is this many seconds longer than
+ * the rest of the lease, so that the address survives two missed renewals while the lease is valid.
  */
 const SPARE_LIFETIME_SECONDS = 2;
 

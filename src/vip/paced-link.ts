@@ -10,7 +10,11 @@
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import type { AnnounceLink, ProbeRequest, Urgency } from './ports.ts';
 
-/** Packets are counted over a little more than a second, as they can bunch up on the way. */
+/**
+ * The *window*: a packet counts against the budget for this long after it was sent. This is a
+ * little more than the second over which a switch counts, because packets can bunch up on the way
+ * there.
+ */
 const WINDOW_MS: Millis = 1_050;
 /** A sender that was not admitted tries again after this time. */
 export const BUDGET_RETRY_MS: Millis = 50;
@@ -23,8 +27,10 @@ const SWITCH_LIMIT = 15;
 const QUIET_VIPS = 10;
 const PACKETS_PER_FURTHER_VIP = 5;
 /**
- * Once this many packets are in the window, the floors below no longer apply. Otherwise they could
- * together use up the packets that are reserved for claims.
+ * In {@link shares} below, most urgencies have a *floor*: a few packets that they may send even
+ * when their share of the budget is used up. Once this many packets have been sent within {@link
+ * WINDOW_MS}, the floors no longer apply. Otherwise the floors together could use up the packets
+ * that are reserved for announcing new claims.
  */
 const FLOORS_UP_TO = 10;
 
@@ -50,7 +56,8 @@ export interface PacedLinkDeps {
   /** Sends the packets, without any limit. */
   readonly wire: AnnounceLink;
   /**
-   * The setting `arpRateLimit`, in packets per second. If unset, claims and defenses never wait.
+   * The setting `arpRateLimit`, in packets per second. If it is unset, packets of the two highest
+   * urgencies, `claim` and `defense`, are always admitted.
    */
   readonly limit?: number | undefined;
   readonly vipCount: (isIpv6: boolean) => number;

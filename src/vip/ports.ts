@@ -81,7 +81,10 @@ export interface Link {
    * bridge, the parent of a VLAN.
    */
   readonly carriers: readonly string[];
-  /** For a `balance-alb` or `balance-tlb` bond, its ports' MACs. Its frames can come from any. */
+  /**
+   * For a bond in the mode `balance-alb` or `balance-tlb`, the MAC addresses of its ports. Such a
+   * bond can send a frame with any of them as the source.
+   */
   readonly portMacs?: readonly string[];
   /** The IP families whose default route uses this interface. */
   readonly defaultRouteOf: readonly IpFamily[];
@@ -143,12 +146,15 @@ export interface Fence {
   lags?(address: string): boolean;
   /** Whether it is possible that no part of the fence covers this VIP yet. A claim must wait. */
   lacks?(address: string): boolean;
-  /** Which of these VIPs and interfaces {@link arm} could cover only later, in the background. */
+  /**
+   * Of these pairs of a VIP and an additional interface, returns those that {@link arm} could not
+   * fence before it returns, but only later, in the background.
+   */
   uncovered?(elsewhere: readonly VipPlacement[]): readonly VipPlacement[];
   /**
-   * Sets whether {@link arm} may block until `nft` has installed the fence. Blocking could cost a
-   * leader its lease, so by default only the first installation may, and the first after
-   * {@link disarm}.
+   * Sets whether {@link arm} may block the thread until `nft` has installed the fence. Blocking
+   * could cost a leader its lease. So by default, `arm` blocks only when it installs the fence for
+   * the first time, or for the first time since {@link disarm}.
    */
   allowBlocking?(isAllowed: boolean): void;
   /**
@@ -262,8 +268,9 @@ export interface PingTarget extends Claim {
   /** The ping's destination IP address, if that differs from `address`. */
   readonly destination?: string;
   /**
-   * Set if `source` is borrowed from another interface of this host. The reply then arrives on that
-   * interface, and from another MAC address of the target.
+   * Set if the IP address `source` belongs to another interface of this host than the one that
+   * sends the ping. The reply then arrives on that other interface, and its sender's MAC address
+   * differs from `mac`.
    */
   readonly repliesElsewhere?: true;
 }
@@ -294,9 +301,10 @@ export interface ProbeRequest extends LateAnswers {
   /** How long replies count. */
   readonly waitMs: Millis;
   /**
-   * Sends an ordinary request from this IP address of the interface, instead of a probe without a
-   * sender. The wait then ends shortly after the first reply, which leaves time for a second host
-   * that also answers.
+   * If set, an ordinary ARP or NDP request is sent, with this IP address of the interface as its
+   * sender. By default, a probe without a sender address is sent. With `source`, the wait for
+   * replies ends shortly after the first reply. It does not end at once, so that a second host that
+   * also answers is noticed.
    */
   readonly source?: string;
   /**

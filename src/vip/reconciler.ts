@@ -37,8 +37,9 @@ const RETRY_EVERY_MS: Millis = 100;
  */
 const FENCE_RETRY_MS: Millis = 1000;
 /**
- * How long a host that holds nothing puts off a pass. After a release, the next holder needs this
- * host's vote at once. The pass would only update a closed fence, which can wait.
+ * How long a host that holds no VIP puts off a pass. When this host has just released the VIPs, the
+ * next leader needs its vote at once, and a pass would delay that vote. The pass can wait, because
+ * it would only update a closed fence.
  */
 const CLEANUP_AFTER_MS: Millis = 100;
 /**
@@ -100,7 +101,10 @@ export class VipReconciler {
   #cleanupTimer: Timer | null = null;
   /** A full pass that waits for its own turn. Cleared when it runs, and by {@link releaseAll}. */
   #queuedPass: Timer | null = null;
-  /** Likewise, the visit of the next addresses from `#unvisited`. */
+  /**
+   * The queued visit of the next addresses from `#unvisited`. Cleared when it runs, and by {@link
+   * releaseAll}.
+   */
   #queuedVisit: Timer | null = null;
   /**
    * The addresses that still need a visit. An address is added when its desired state or the host
@@ -121,8 +125,9 @@ export class VipReconciler {
   wake(): void {
     const now = this.#deps.clock.now();
     if (this.#isLarge() && this.#hold.isSafe()) {
-      // While VIPs are being claimed in batches, each batch causes a notification of its own. A
-      // pass after each would take longer than the claims, so one pass is made due for later.
+      // While VIPs are being claimed in batches, the kernel reports a change of addresses after
+      // each batch. Running a pass for each report would take longer than the claims themselves, so
+      // a single pass is made due a little later.
       if (!this.held.isClaiming()) this.#queuePass();
       else this.nextPassAt = Math.min(this.nextPassAt, now + RETRY_EVERY_MS);
     } else if (this.#hold.forbidden(now) === null || this.held.size > 0) this.pass();
@@ -354,8 +359,9 @@ export class VipReconciler {
   #toFence(): readonly VipPlacement[] {
     const { vips, awaited = [] } = this.#hold.desired;
     const [leaving, isDesired] = [this.#leaving(), memberOf(vips)];
-    // While VIPs are withdrawn in batches, keep the list from the first batch. The fence then
-    // changes once after the last batch, instead of once for each.
+    // While VIPs are withdrawn in batches, the fence goes on covering all of them, even those that
+    // are already withdrawn. It then has to change only once, after the last batch, instead of
+    // after each batch.
     const keeps = this.isWithdrawing && leaving.every(memberOf(this.#outgoing));
     this.#outgoing = keeps ? this.#outgoing.filter((vip) => !isDesired(vip)) : leaving;
     return [...vips, ...awaited, ...this.#outgoing];

@@ -86,9 +86,12 @@ export interface SpreadPlan {
 export interface SpreadPeer {
   readonly mac: string;
   /**
-   * Whether the member can be asked about a connection that this host does not know. An `active`
-   * member's agent runs, and the member sends back any packet that is not its own. A `passive`
-   * member's host is up, but might not send the packet back.
+   * What this host knows of the member. This decides whether the member can be sent the packet of a
+   * connection that this host does not know, in case the member has that connection.
+   * - `active`: its agent runs, and it sends back any packet that is not its own.
+   * - `passive`: its host is up, but might not send the packet back.
+   * - `gone`: its host has stopped answering.
+   * - `unheard`: its MAC address is not known to be on this link, or forwarding to it is blocked.
    */
   readonly state: 'active' | 'passive' | 'gone' | 'unheard';
 }
@@ -148,8 +151,9 @@ export interface EgressRule {
   readonly address: string;
   readonly pods: readonly string[];
   /**
-   * The pods that may keep their source port even if it is one of the Service's `ports`. A pod is
-   * listed only if no other of `pods` is on its node, because the two could collide on such a port.
+   * The pods whose outgoing connections may keep their source port even if that port is one of the
+   * Service's `ports`. A pod is listed only if it is the only one of `pods` on its node, because
+   * two pods on one node could collide on such a port.
    */
   readonly singlePods?: readonly string[];
   /** Only packets that leave through these interfaces are translated. The fence must cover them. */
@@ -177,8 +181,8 @@ export interface EgressTable {
   /** Why the rules are not in effect, or null. */
   problem(): string | null;
   /**
-   * For a stopping agent. Replies that arrive after a rule was removed create new conntrack entries
-   * for the VIP, and this deletes those entries.
+   * Call when the agent stops. After a rule has been removed, late replies to the connections that
+   * it translated create new conntrack entries for the VIP. This deletes those entries.
    */
   sweepDropped(): Promise<void>;
 }
@@ -189,11 +193,15 @@ export interface Responder extends Fence {
   readonly spreads: SpreadTable;
   readonly handovers: HandoverTable;
   /**
-   * Sets the end of this host's grant. An `exclusive` VIP is served only until then, even if the
-   * deadline of {@link open}, which applies to kept and adopted VIPs too, is later.
+   * Sets the end of this host's grant. The responder has two deadlines: this one, and the deadline
+   * of {@link open}, which applies to VIPs of every {@link HoldMode}. An `exclusive` VIP is served
+   * only until the earlier of the two.
    */
   grant(deadline: Millis): void;
-  /** Sole VIPs are served until this deadline, even after {@link shut}, unless they are yielded. */
+  /**
+   * Sets until when sole VIPs are served. They are served until then even after {@link shut} has
+   * closed the fence, unless the responder gives them up because another host claims them.
+   */
   extendSole(deadline: Millis): void;
   /** Sets the terms on which a VIP is held. The default is `exclusive`, which cannot be sole. */
   setHoldMode(address: string, holdMode: HoldMode, isSole?: boolean): void;
@@ -202,11 +210,20 @@ export interface Responder extends Fence {
    * This tries again, and throws if that filter is still in the way.
    */
   retryBlocked?(): void;
-  /** Attaches a responder that was created with `isStaged`, and removes the previous agent's. */
+  /**
+   * Attaches a responder that was loaded but left unattached (`isStaged` in {@link
+   * ResponderHost.create}), and removes the previous agent's responder.
+   */
   activate(): void;
-  /** Like {@link disarm}, but leaves these sole VIPs and their egress in the kernel. */
+  /**
+   * Removes the responder as {@link disarm} does, except that the kernel goes on serving these sole
+   * VIPs, and keeps their {@link EgressRule}s.
+   */
   leave(vips: readonly VipPlacement[]): void;
-  /** Sets the MAC addresses that count as this host's own, so that their claims cause no yield. */
+  /**
+   * Sets the MAC addresses that count as this host's own. The responder never gives a VIP up
+   * because of a claim that comes from one of them.
+   */
   setOwnMacs(macs: ReadonlySet<string>): void;
   /**
    * Whether {@link answer} was called for the VIP, and it has been neither silenced nor yielded

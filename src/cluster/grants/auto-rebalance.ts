@@ -62,18 +62,20 @@ export class AutoRebalance {
     );
     this.targets = new Map(moves.filter(([address, to]) => this.#proposed.get(address) === to));
     this.#proposed = new Map(moves);
-    // A VIP may be held in place because its previous holders still serve old connections. That
-    // ends with time and without any other change, so the rounds must go on until then.
+    // After a move, a VIP's previous holders serve its old connections for a limited time, and that
+    // can rule out another move of the VIP. No event marks the end of that time, so the rounds must
+    // go on while any VIP has such a previous holder.
     const formers = [...(services.formerOwners?.values() ?? [])].flat();
     this.#isWaiting = moves.length > 0 || formers.some((it) => isRecent(it, nowWallMs));
     return [...this.targets.keys()];
   }
 
   /**
-   * Remembers a member's ARP failure beyond its expiry. Only a holder answers ARP, so the probe
-   * cannot test a member again once its VIPs have left, and the failure expires untested. If
-   * rebalancing then moved VIPs back, they would be interrupted at every expiry. The failure is
-   * forgotten when placement gives the member such a VIP for another reason.
+   * Remembers that a member has failed the probe's ARP test, even after the cluster state has
+   * dropped that failure as too old. Only a holder answers ARP, so once the member has lost its
+   * VIPs, the probe cannot test whether it has recovered. If rebalancing moved VIPs back each time
+   * the failure was dropped, they could be interrupted again and again. The failure is forgotten
+   * when placement, for another reason, gives the member a VIP of the same pool and IP family.
    */
   #noteFailures(services: ServiceState): void {
     const current = services.probes?.failures ?? [];
@@ -111,7 +113,8 @@ export class AutoRebalance {
 /**
  * The addresses, or the whole pool, that a member should not be given after this failure. The probe
  * tests only a sample of the VIPs, so a failure for one VIP counts for all VIPs of the same pool
- * and namespace. A failure that is general, or whose VIP is gone, counts for the whole pool.
+ * and Kubernetes namespace. The failure counts for the whole pool if the probe has not limited it
+ * to single VIPs (`isGeneral`), or if one of the failed VIPs is no longer allocated.
  */
 function doubtfulOf(
   { allocations }: ServiceState,

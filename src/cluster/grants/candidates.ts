@@ -29,9 +29,9 @@ import { type Candidate, isBetter } from './placement-order.ts';
 export const Rank = { forwards: 0, doubtful: 1, drops: 2 } as const;
 
 /**
- * Whether the VIP can leave this holder without interrupting any traffic. The VIP's pool and
- * Services must allow that, and the holder must keep its connections in conntrack, where a handover
- * can find them.
+ * Whether the VIP can leave this holder without interrupting any traffic. The settings of the VIP's
+ * pool and Services must allow such a move (`isMovable`). The holder's service proxy must also keep
+ * its connections in conntrack, the kernel's connection table, where a handover can find them.
  */
 export function isSeamless({ isMovable }: Allocation, holder: Host | undefined): boolean {
   return isMovable === true && holder?.usesConntrack === true;
@@ -203,7 +203,8 @@ export class Candidates {
 
   /**
    * Like {@link candidate}, for the VIP's present holder. The VIP and its follower are left out of
-   * the holder's load, because the load of the member that it is compared with lacks them too.
+   * the holder's load. The holder is then compared fairly with other members, whose loads do not
+   * include these VIPs either.
    */
   asHolder(id: NodeId, vip: Vip): Candidate {
     const candidate = this.candidate(id, vip);

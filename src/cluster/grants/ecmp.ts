@@ -86,10 +86,11 @@ export function hasKeptRoutes(id: NodeId, state: ClusterState): boolean {
 }
 
 /**
- * Whether members report to the leader how many BGP sessions they lack for this pool. With a single
- * holder, the leader uses the reports to move a VIP to a member with more sessions. In ECMP mode,
- * the reports show whether any member announces the VIP at all. An ECMP pool that also uses ARP
- * gets no reports, because a lost BGP session must not move the owner, which answers ARP.
+ * Whether members report to the leader how many of their BGP sessions for this pool are down. If
+ * each VIP has a single holder, the leader uses the reports to move a VIP to a member with more
+ * working sessions. In ECMP mode, the reports show whether any member announces the VIP at all.
+ * There are no reports for an ECMP pool that also uses ARP. In such a pool the owner answers ARP,
+ * and must not lose the VIP merely because a BGP session is down.
  */
 export function isRankedPool(state: ClusterState, { announce, ecmp, arp }: Announcement): boolean {
   return announce === 'bgp' && (!ecmp || (!arp && clusterSupports(state, 'unrouted-vips')));
@@ -97,8 +98,9 @@ export function isRankedPool(state: ClusterState, { announce, ecmp, arp }: Annou
 
 /**
  * Call when the spec changes. The new spec may end a pool's ECMP mode, and every next hop but the
- * owner must then stop holding the VIP. So the change counts as a revocation for all members: none
- * gets another grant until it has applied the entry at `index` (rule G4 in docs/design/grants.md).
+ * owner must then stop holding the VIP. To enforce that, the change is recorded as if the leader
+ * had taken a VIP from every member: no member gets another grant until it has applied the log
+ * entry at `index`, which changed the spec (rule G4 in docs/design/grants.md).
  */
 export function revokeEcmp(state: ClusterState, index: Index): ClusterState {
   const { spec, services = noServices, members } = state;

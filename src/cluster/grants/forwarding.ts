@@ -76,9 +76,9 @@ export function nextForwarding(
     if (fault === null && unserved.size === 0) continue;
     if (services.nodeIds.length > 0 && !services.nodeIds.includes(id)) continue;
     const before = recorded.impaired.find((it) => it.id === id);
-    // A faulty member is avoided once a healthier member can take over, and then stays avoided
-    // until its own fault ends. Otherwise it would announce ECMP VIPs again as soon as the others
-    // failed too.
+    // An *avoided* member stops announcing ECMP VIPs. A faulty member becomes avoided once a
+    // healthier member can take over, and stays avoided until its own fault ends. Otherwise it
+    // would announce those VIPs again as soon as the healthier members failed too.
     const isAvoided = fault !== null && (before?.isAvoided === true || outranked.has(id));
     const hasLasted = stability === 'steady' || (before?.fault === fault && !before.isRecent);
     const isRecent =
@@ -86,8 +86,9 @@ export function nextForwarding(
     impaired.push({ id, fault, unserved: [...unserved], isAvoided, ...(isRecent && { isRecent }) });
   }
   const lists = { standingBy: recorded.standingBy, ...recorded.egressFaults };
-  // Collects one list from all members' reports, but only the VIPs that each member is assigned.
-  // For a member that has not reported to this leader yet, the recorded list stands.
+  // Members report lists of VIPs, such as `standingBy`. This merges all members' lists of one name,
+  // and keeps an address only if it is assigned to the member that reported it. For a member that
+  // has not reported to this leader yet, the list in the Raft log is used instead.
   const owned = (list: 'standingBy' | 'bypassed' | 'untranslated'): string[] =>
     [...hosts].flatMap(([id, { stability, vips }]) => {
       const reported = (stability === 'unconfirmed' ? lists : vips)?.[list];

@@ -48,16 +48,17 @@ const RETRY_MS: Millis = 250;
  */
 const LAPSE_SOON_MS: Millis = 60;
 /**
- * After a full batch of VIPs has been assigned, the next batch is revoked only after this pause.
- * Otherwise VIPs would be revoked faster than their new holders can bring them up, and each batch
- * would be down for longer than the one before.
+ * Many VIPs move in batches. After a full batch has been assigned to new holders, the leader pauses
+ * this long before it revokes the next batch. Otherwise VIPs would be revoked faster than their new
+ * holders can bring them up, and each batch would be down for longer than the one before.
  */
 const BATCH_PAUSE_MS: Millis = 60;
 /**
- * A sole voter becomes leader as soon as it starts. On a busy host, the other members' TLS
- * handshakes can then take longer than a grant, and the leader would revoke all their VIPs. So for
- * this long, it keeps extending its wait for members that are connecting. The whole wait must stay
- * below the 10 s for which members keep the VIPs that they took over without a leader (rule K5 in
+ * A cluster's only voter becomes leader as soon as it starts. If its host is busy, the other
+ * members' TLS handshakes can take longer than a grant. Their first reports would come too late,
+ * and the leader would revoke all their VIPs. So for this long, the leader keeps waiting for the
+ * reports of members that are still connecting. The whole wait must stay below 10 s: a member that
+ * has adopted a VIP while there was no leader keeps it for only that long (rule K5 in
  * docs/design/without-quorum.md).
  */
 const CONNECTING_MS: Millis = 7_000;
@@ -102,8 +103,9 @@ export class Grantor {
    */
   #placed: { readonly state: ClusterState; readonly fingerprint: string } | null = null;
   /**
-   * The last other member that this one has seen as leader. Set by {@link check}, and cleared when
-   * this member begins to lead and has told its new ledger.
+   * The last other member that this one has seen as leader. If this member is elected next, its new
+   * ledger suspects that former leader of having failed, and waits less long for its report. Set by
+   * {@link check}, and cleared once the new ledger has been created.
    */
   #formerLeader: NodeId | null = null;
   /** Starts the next placement. Set by {@link #schedule}, and cleared when it fires. */
@@ -237,8 +239,8 @@ export class Grantor {
     const ledger = this.#ledger(view);
     if (ledger === null) return false;
     if (this.#isProposing || this.#timer !== null) return true;
-    // `isReleased` fits assignments too: it is true once the owner has applied the entry, or has no
-    // grant left.
+    // `isReleased` is named for revocations, but also tells whether an assignment is still on its
+    // way: it is true once the VIP's owner has applied the log entry, or has no grant left.
     return [...(view.state.services ?? noServices).assignments.values()].some(
       (assignment) => !ledger.isReleased(assignment, view.atMs),
     );
@@ -264,9 +266,10 @@ export class Grantor {
   }
 
   /**
-   * Lets a sole voter that has just started wait for members that are still connecting. With
-   * several voters, this sign would mislead: a member that has sent this one no message may simply
-   * never have had it as its leader.
+   * Lets a cluster's only voter, just after its start, wait longer for the reports of members that
+   * are still connecting. A member counts as connecting if it has accepted the connection but has
+   * sent no message yet. With several voters, that test would mislead: the member may have sent
+   * nothing simply because this voter has never been its leader.
    */
   #awaitConnections(ledger: GrantLedger, { state, atMs }: ClusterView): void {
     if (atMs >= ledger.createdAt + CONNECTING_MS || state.members.filter(votes).length > 1) return;

@@ -117,7 +117,8 @@ export class Grants {
   /** The end of the latest grant, on this host's clock. Only {@link #accept} raises it. */
   #deadline: Millis = 0;
   /**
-   * The last heartbeat ack, which {@link #report} sends again. Cleared when `#divergence` is set.
+   * The last heartbeat ack, which {@link #report} sends again to carry a new request. Cleared while
+   * this member's log may differ from the leader's (`#divergence`).
    */
   #lastAck: HeartbeatReply | null = null;
   /**
@@ -202,9 +203,10 @@ export class Grants {
   }
 
   /**
-   * How many revocations and assignments remain until all of this member's VIPs have moved. The
-   * agent also waits for the assignments. If it is the leader and stopped after a revocation, the
-   * next leader might have to wait a whole grant before it assigns the VIP.
+   * How many log changes remain until all of this member's VIPs have moved. Each VIP needs two: its
+   * revocation, and its assignment to another member. A stopping agent waits for both, because it
+   * may be the leader. If it stopped between the two, the next leader might have to wait for a
+   * whole grant before it could assign the VIP.
    */
   #stepsLeft(): number {
     const { selfId } = this.#deps.node.view();
@@ -230,9 +232,10 @@ export class Grants {
       const wasActive = this.#isActive;
       this.#isActive = usesGrants(state);
       if (isExcluded && this.#isActive) {
-        // This host is shut out because its log differs from the leader's. With an empty list
-        // alone, the holder could still take over VIPs whose holder seems dead. A state without
-        // this member prevents that.
+        // This member has been excluded from the cluster because its log differs from the leader's,
+        // so it must hold no VIP. An empty list of VIPs is not enough for that: this host could
+        // still adopt the VIPs of a member that seems dead. So it is also given a cluster state in
+        // which it is not a member.
         this.#deps.holder.assign([], withoutMember(state, selfId));
       } else if (wasActive || this.#isActive) {
         const assigned = removed ? [] : assignedTo(selfId, state);

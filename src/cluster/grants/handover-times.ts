@@ -21,8 +21,9 @@ import { type ClusterState, clusterSupports } from '../state/state.ts';
 import type { Host } from './host.ts';
 
 /**
- * The part of a log entry that ends or extends handovers. An entry can carry only one time, so
- * ending comes first, and extensions wait for the next entry.
+ * The part of a log entry that ends or extends handovers. An entry sets the same time for all
+ * former owners that it lists, so it cannot both end some handovers (time 0) and extend others. If
+ * both are due, this entry ends handovers, and the extensions wait for the next entry.
  *
  * @param hasFailed whether a member's agent has been absent for longer than a restart takes,
  *   without having announced a stop

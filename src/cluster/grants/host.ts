@@ -18,9 +18,10 @@ import type { Marks } from './maintenance.ts';
  */
 export const allVips = '*';
 /**
- * A member reports this entry together with {@link allVips} after an error has shut down its
- * responder, the eBPF program that answers for Service VIPs. The leader can then tell the member
- * from one that is only stopping, whose kernel may go on serving some VIPs.
+ * A member adds this entry to its list of refusals, beside {@link allVips}, after an error has shut
+ * down its responder, the eBPF program that answers for Service VIPs. A stopping agent also refuses
+ * all VIPs, but its kernel may go on serving some of them. This entry lets the leader tell the two
+ * cases apart.
  */
 export const responderFailed = '!';
 

@@ -23,9 +23,10 @@ import { allVips, type Host } from './host.ts';
 import { isShortGrant } from './length.ts';
 
 /**
- * A member counts as steady once it has been live, with the same fault or none, for this long. That
- * is longer than a restart of kube-proxy, and longer than the time between the first and the last
- * node when a common cause makes all of them fail or recover.
+ * A member counts as *steady* once it has been live for this long, and its ability to forward
+ * Service traffic (its `fault`) has not changed meanwhile. The time is longer than a restart of
+ * kube-proxy takes. It also covers a common cause that makes all nodes fail or recover one after
+ * the other: the last node follows the first within this time.
  */
 export const STEADY_AFTER_MS: Millis = 30_000;
 /**
@@ -51,7 +52,10 @@ interface Account {
   poolRanks: readonly PoolRank[] | undefined;
   vips: VipReport | undefined;
   usesConntrack?: boolean | undefined;
-  /** Why the member may not forward Service traffic. Set by `noteFault`, like the next field. */
+  /**
+   * What keeps the member from forwarding Service traffic reliably, such as a failing kube-proxy;
+   * null if nothing does. `noteFault` sets this field and `faultChangedAt`.
+   */
   fault: ForwardingFault | null;
   faultChangedAt: Millis;
   /**
@@ -156,7 +160,10 @@ export class GrantLedger {
     );
   }
 
-  /** Records why the member may not forward traffic. After a change, it is not steady for 30 s. */
+  /**
+   * Records what keeps the member from forwarding Service traffic, or null for nothing. If that has
+   * changed, the member does not count as steady for the next 30 s ({@link STEADY_AFTER_MS}).
+   */
   noteFault(id: NodeId, fault: ForwardingFault | null, now: Millis): void {
     const account = this.#account(id);
     if (account.fault !== fault) account.faultChangedAt = now;
@@ -180,9 +187,10 @@ export class GrantLedger {
   /**
    * The grant to send in the member's next heartbeat, if any.
    *
-   * If grants are shorter than 1 s, the next leader waits for them only for one grant length after
-   * this leader's last contact with a quorum, `provenAt` (rule G7). So a grant that was issued
-   * 50 ms after that contact is sent 50 ms shorter, and a little more for clock drift.
+   * Where grants are shorter than 1 s, the next leader assumes that all of them have ended one
+   * grant length after `provenAt`, this leader's last contact with a quorum (rule G7). To make that
+   * true, this shortens a grant that was issued after that contact. A grant that was issued 50 ms
+   * after it loses 50 ms, and a little more for clock drift.
    */
   latest(id: NodeId): Grant | undefined {
     const { grant, issuedAt = 0 } = this.#accounts.get(id) ?? {};
@@ -249,8 +257,9 @@ export class GrantLedger {
    */
   hasFailed(id: NodeId, now: Millis): boolean {
     const { liveUntil, liveSince, refuses, isSuspect } = this.#account(id);
-    // This leader has never heard the member, which may have announced its stop to an earlier
-    // leader.
+    // A member that has never reported to this leader may have announced its stop to an earlier
+    // leader, so its silence does not show a failure. The exception is the previous leader
+    // (`isSuspect`), whose failure has probably caused the election.
     if (liveSince === null && !isSuspect) return false;
     return now >= liveUntil + AGENT_ABSENCE_MS && !refuses.includes(allVips);
   }

@@ -16,12 +16,16 @@ import { DEFAULT_GRANT_MS } from '../state/services.ts';
 import { type ClusterState, clusterSupports } from '../state/state.ts';
 import { leaseMs } from '../timing/timing.ts';
 
-/** An election begins one promise after the leader's death. The other two are a reserve. */
+/**
+ * A grant lasts at least this many promises. If the leader dies, one promise passes before an
+ * election can begin. The other two leave time for the election, and a reserve.
+ */
 const PROMISES_PER_GRANT = 3;
 /**
- * When the leader dies, about this many heartbeat intervals of a member's grant pass in addition to
- * the promise. One has passed since the member's last request. The election takes one, the new
- * leader's first heartbeat takes one, and the last brings the new grant.
+ * When the leader dies, a member's grant must last for one promise, and for about this many
+ * heartbeat intervals more. The first interval has already passed since the member last requested a
+ * grant. The election takes the second, the new leader's first heartbeat takes the third, and the
+ * fourth brings the new grant.
  */
 const ROUNDS_PER_FAILOVER = 4;
 /**
@@ -61,9 +65,10 @@ export function grantLengthMs({ promiseMs }: Timing, mayBeShort = false): Millis
 }
 
 /**
- * How much of a member's grant is left after the leader has been replaced. A hung leader may stay
- * in office for this long before healthy members would lose their VIPs. Negative if even an
- * immediate election takes longer than a grant.
+ * How much of a member's grant would be left when the next grant arrives, if the leader died and
+ * were replaced at once. So if a leader hangs, its replacement can be delayed by this long before
+ * healthy members lose their VIPs. Negative if even an immediate election takes longer than a
+ * grant.
  */
 export function grantSlackMs(timing: Timing, mayBeShort: boolean): Millis {
   const failoverMs =

@@ -18,8 +18,10 @@ export interface Marks {
   /** The log index at which the Node was last marked; absent while it is not marked. */
   readonly markedAt?: Index;
   /**
-   * The log index at which the Node got the label; absent unless this leader saw that. A cordon
-   * moves only the VIPs that can move without an interruption, but the label moves all VIPs.
+   * The log index at which the Node got the label that excludes it from load balancers; absent
+   * unless this leader saw the label appear. This is kept apart from `markedAt` because the label
+   * makes all VIPs leave the Node, while a cordon moves only those that can move without an
+   * interruption.
    */
   readonly labeledAt?: Index;
 }

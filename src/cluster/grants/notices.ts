@@ -17,10 +17,16 @@ import type { ClusterState } from '../state/state.ts';
 
 /** The leader is stalled once a move has waited this long to be committed. */
 const STALLED_AFTER_MS: Millis = 1_000;
-/** A member is behind after this long. One that has only been disconnected catches up sooner. */
+/**
+ * A member gets the notice `behind` once it has failed to apply the log for this long. A member
+ * that has only been disconnected catches up sooner, and so gets no notice.
+ */
 const BEHIND_AFTER_MS: Millis = 2_000;
 
-/** A member that has not applied the log: since when, and its notice for the latest state. */
+/**
+ * A member that has not applied the log. `since` is when the leader first noticed that. `cached` is
+ * the member's last notice, which is reused until the cluster state changes.
+ */
 interface Lag {
   readonly since: Millis;
   cached?: { readonly state: ClusterState; readonly notice: GrantNotice };

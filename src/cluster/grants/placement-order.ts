@@ -13,12 +13,16 @@ export interface Candidate {
    * How reliably the member forwards the VIP's traffic (`Rank` in candidates.ts); lower is better.
    */
   readonly rank: number;
-  /** How many of its BGP sessions for the pool are down. A silent pool gateway counts as one. */
+  /**
+   * How many of the member's BGP sessions for the VIP's pool are down. If the pool has a gateway
+   * that does not answer this member, that counts as one lost session.
+   */
   readonly lostSessions: number;
   /**
-   * A VIP should go back to a member that held it recently and still has its connections. This is 0
-   * for the most recent such member, 1 for the one before, and so on. All other members get the
-   * same higher number. Rebalancing uses 0 for the member that it has chosen.
+   * The member's position in the list of members that should get this VIP first; lower is better. A
+   * VIP should go back to a member that held it recently and still has its connections. So the most
+   * recent such holder has 0, the one before has 1, and so on. When rebalancing moves the VIP, its
+   * chosen destination has 0 instead. All members that are not in the list share one higher number.
    */
   readonly handoverPosition: number;
   readonly isCordoned: boolean;

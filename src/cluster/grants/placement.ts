@@ -112,9 +112,10 @@ function chooseOwners(round: Round, unowned: readonly Unowned[]): readonly Reass
 /**
  * The next owner of a VIP, or null if no member can hold the VIP.
  *
- * This is normally the best candidate. If a marked owner has given up the VIP, its connections are
- * still open. A member that can forward packets to the marked owner is then chosen instead, if that
- * member is healthy and no more likely to reboot than the best candidate.
+ * This is normally the best candidate. But suppose that the VIP leaves n1 because n1 is marked for
+ * a reboot. n1 still has open connections, which survive only if the next owner can forward their
+ * packets to n1. So the best member that can do so is chosen, provided that it is healthy, and is
+ * no more likely to reboot than the best candidate.
  */
 function successorOf(round: Round, vip: Allocation, released?: Assignment): NodeId | null {
   const { hosts, candidates } = round;
@@ -136,9 +137,10 @@ function successorOf(round: Round, vip: Allocation, released?: Assignment): Node
  * The members that should get the VIP ahead of equally healthy ones, the best first.
  *
  * A VIP that must leave its owner goes back to a former owner if it can. Suppose that the VIP has
- * moved from n1 to n2, and n2's agent now stops. On n3, the VIP's oldest connections would travel
- * from n3 through n2 to n1, and n2 cannot pass them on without its agent. Back on n1, only n2's own
- * connections go to n2, whose kernel serves them without an agent.
+ * moved from n1 to n2, and n2's agent now stops. If the VIP went to n3, the packets of its oldest
+ * connections would have to travel from n3 through n2 to n1, and n2 cannot pass them on without its
+ * agent. If the VIP goes back to n1, only the connections that began on n2 are forwarded to n2,
+ * whose kernel serves them without an agent.
  */
 function preferredFor(round: Round, vip: Allocation, released?: Assignment): readonly NodeId[] {
   const { services, hosts, candidates, nowWallMs, targets } = round;
@@ -151,8 +153,10 @@ function preferredFor(round: Round, vip: Allocation, released?: Assignment): rea
 }
 
 /**
- * Returns `best`, unless that member is a former owner that {@link losesConnections}. Then returns
- * a member that has not owned the VIP recently, if one is as good apart from its number of VIPs.
+ * Avoids returning a VIP to a former owner whose old connections would break if the VIP came back
+ * ({@link losesConnections}). If the chosen member `best` is such a former owner, this returns a
+ * member that has not owned the VIP recently, provided that this member is as good in everything
+ * but its number of VIPs. In all other cases it returns `best`.
  */
 function sparingFormers(round: Round, best: NodeId | null, vip: Allocation): NodeId | null {
   const { services, candidates, nowWallMs } = round;

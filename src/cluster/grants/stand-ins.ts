@@ -32,8 +32,9 @@ import { allVips, type Host, responderFailed } from './host.ts';
  */
 export const RETURN_MS: Millis = 2 * SILENCE_GRACE_MS;
 /**
- * If BFD detects a failure within this time, a router has already dropped a dead node's route when
- * the leader's own probes find the node dead.
+ * BFD is the protocol by which a router quickly detects a dead BGP peer. It counts as fast if it
+ * does so within this time. The router has then already dropped a dead node's route by the time the
+ * leader's own probes find that node dead.
  */
 const FAST_BFD_MS: Millis = 1_000;
 
@@ -53,7 +54,8 @@ interface Absence {
 /** The leader creates one instance for each term. */
 export class StandIns {
   /**
-   * By member. Rebuilt by each {@link restrict} while any pool is routed; null before the first.
+   * The absent members, by ID. Each call of {@link restrict} rebuilds the map if the spec has a
+   * routed pool. Null until the first such call.
    */
   #absences: ReadonlyMap<NodeId, Absence> | null = null;
   /** The absent members that the leader was still waiting for at the last {@link restrict}. */
@@ -110,9 +112,11 @@ export class StandIns {
       // announces it.
       if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
         return regular.some(([, it]) => announces(it));
-      // Whether the router must have dropped the route of a member that the leader finds dead. A
-      // leader that is itself cut off also finds all nodes dead, but BFD then ends the leader's
-      // sessions too. So the verdict counts only if the possible stand-in still has a session.
+      // Suppose that the leader finds the member `other` dead. The router must have dropped that
+      // member's route by then if the member's sessions use fast BFD. But a leader that is itself
+      // cut off from the network also finds all nodes dead. In that case BFD ends the leader's
+      // sessions too, so the route counts as lost only if the possible stand-in, `host`, still has
+      // a session.
       const hasLostRoute = (other: NodeId): boolean =>
         isRankedPool(state, pool) && announces(host) && hasFastBfd(state, other, pool);
       const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean => {

@@ -23,7 +23,10 @@ import { allVips, type Host, responderFailed } from './host.ts';
 
 /** A member loses its turn if it has not stopped within this time. */
 export const TURN_MS: Millis = 10_000;
-/** A member gets at most one turn in this time, so that it cannot keep the others waiting. */
+/**
+ * A member gets at most one turn in this time, so that one member cannot keep all other members
+ * waiting by asking again and again.
+ */
 const TURN_EVERY_MS: Millis = 2 * TURN_MS;
 /**
  * The longest that a restart is assumed to take. Other members wait this long for a member that is
@@ -53,9 +56,9 @@ export class StopTurns {
   /** By member, when its last turn began. Entries are dropped after `TURN_EVERY_MS`. */
   readonly #startedAt = new Map<NodeId, Millis>();
   /**
-   * By member, since when it has been reachable but unable to take VIPs. The members are examined
-   * only when one of them asks for a turn, so this is the first of an unbroken series of such
-   * findings.
+   * By member, since when it has been reachable but unable to take VIPs. The leader checks this
+   * only when some member asks for a turn. So the time is that of the first check that found the
+   * member unable, with no check since then finding it able.
    */
   readonly #unreadySince = new Map<NodeId, Millis>();
   /** When any member last asked for a turn. */
@@ -88,8 +91,9 @@ export class StopTurns {
 
   #noteUnready(facts: TurnFacts): void {
     const { nowMs } = facts;
-    // The last findings are too old to continue. A member that was unready then and is unready now
-    // may have recovered in between, and just be restarting again.
+    // If no member has asked for a turn for a long time, nobody has been checked meanwhile, so the
+    // recorded times are dropped. A member that could not take VIPs then, and cannot now, may have
+    // recovered in between and just be restarting again.
     if (nowMs - this.#askedAt > RESTARTS_WITHIN_MS) this.#unreadySince.clear();
     this.#askedAt = nowMs;
     for (const member of facts.state.members) {
@@ -179,8 +183,9 @@ function obstacle(
     if (revoked || absentIds.has(owner)) return `${address} is moving`;
     const vip = owner === member.id ? services.allocations.get(address) : undefined;
     if (vip === undefined) continue;
-    // If the VIP has had another holder recently, only that host will do as the next holder. On any
-    // third host, that holder's connections would have to pass through the member that stops.
+    // If the VIP has recently come here from another host, it must go back to that host, which may
+    // still have connections to it. If the VIP went to a third host, the packets of those
+    // connections would have to pass through the member that is about to stop.
     const formerIds = recentOwners(services, address, nowWallMs);
     const eligible = candidates.filter(({ id }) => isEligible(id, vip));
     const [latest] = formerIds.flatMap((former) => eligible.filter(({ id }) => id === former));
@@ -196,9 +201,11 @@ function obstacle(
 }
 
 /**
- * Why a voter must wait for the other voters; null if it need not. It waits while another voter is
- * restarting, or if the absence of another voter makes this one indispensable. A voter that is
- * indispensable even with all others healthy, as in a cluster of two, has nothing to wait for.
+ * Why a voter must not stop yet because of the other voters; null if it may stop. It waits while
+ * another voter is restarting. It also waits if another voter is absent, and its own stop would
+ * then leave the cluster without a quorum, or without a voter that can hold the control-plane VIP.
+ * If its stop would have that effect even with all other voters healthy, as in a cluster of two,
+ * waiting would not help, and it may stop.
  */
 function voteObstacle(
   member: Member,

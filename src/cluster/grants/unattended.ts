@@ -18,10 +18,16 @@ export class Unattended {
    * By member, when the leader first found its agent stopping or absent. Rebuilt by {@link ids}.
    */
   #since = new Map<NodeId, Millis>();
-  /** The next time at which the 10 min of an absent member end. Set by {@link ids}. */
+  /**
+   * When the next absent member's kernel stops serving its sole VIPs, 10 min after the leader first
+   * found that member absent. Set by {@link ids}.
+   */
   #expiresAt = Number.POSITIVE_INFINITY;
 
-  /** Whether the 10 min of an absent member have ended since the last call of {@link ids}. */
+  /**
+   * Whether an absent member has reached the 10 min limit for sole VIPs since the last call of
+   * {@link ids}, so that the list of unattended members must be computed again.
+   */
   isDue(now: Millis): boolean {
     return now >= this.#expiresAt;
   }

@@ -25,7 +25,10 @@ export interface ClaimantDeps {
   readonly link: AnnounceLink;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
-  /** How long a voter's promise lasts with the current timing, which is about one lease. */
+  /**
+   * The Raft *promise* with the current timing: how long a voter refuses to elect another leader
+   * after a heartbeat. A lease lasts about as long.
+   */
   readonly promiseMs: () => Millis;
   readonly holds: (address: string) => boolean;
   /** Announces a held VIP again. */
@@ -64,8 +67,9 @@ export class Claimants {
       term,
       defend,
       onChange,
-      // A paused holder resumes with the lease that it had before its pause. `timing: auto` may
-      // have chosen shorter leases since, so allow at least for those of the slower profile `wan`.
+      // A holder that was paused, such as a virtual machine, resumes with the lease that it had
+      // before the pause. With `timing: auto`, the cluster may have switched to shorter leases
+      // since. So allow at least for a lease of the slow timing profile `wan`.
       staleLeaseMs: () => Math.max(deps.promiseMs(), timingOf('wan').promiseMs),
       isSoleVoter: () => deps.view().state.members.filter(votes).length === 1,
       isOwn: (mac) => this.#ownMacs.has(mac),
@@ -110,7 +114,8 @@ export class Claimants {
   }
 
   /**
-   * Whether a probe has been sent whose prompt replies are still unread. A claim waits for them.
+   * Whether this host has sent a conflict probe, and has not yet read the replies that came back at
+   * once. It must not claim a VIP until it has read them.
    */
   get awaitsReplies(): boolean {
     return this.#probe.awaitsReplies;

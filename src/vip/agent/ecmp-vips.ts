@@ -38,8 +38,10 @@ const noFence: Fence = {
 export class EcmpVips {
   readonly controller: VipController;
   /**
-   * The address table for the controller of the VIPs under the lease. It hides the ECMP VIPs,
-   * because a controller deletes every address of Holdfast that is not meant for it.
+   * The address table to give to the other controller, which manages the leader's VIPs under the
+   * lease. This table hides the ECMP VIPs. A controller deletes every address that Holdfast has
+   * added and that it has not been told to hold, so the other controller would otherwise delete
+   * them.
    */
   readonly rest: AddressTable;
   readonly #clock: VipControllerDeps['clock'];

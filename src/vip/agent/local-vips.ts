@@ -71,7 +71,10 @@ export interface LocalVipsDeps {
   readonly isBalancing?: () => boolean;
   readonly source: ClaimSource;
   readonly view: () => ClusterView;
-  /** How long a voter's promise lasts with the current timing, which is about one lease. */
+  /**
+   * The Raft *promise* with the current timing: how long a voter refuses to elect another leader
+   * after a heartbeat. A lease lasts about as long.
+   */
   readonly promiseMs: () => Millis;
   /** Asks the cluster to call `place` and `take` again, because their result may have changed. */
   readonly onChange: () => void;
@@ -90,8 +93,9 @@ const PROBING = { hold: null, reason: 'probing for address conflicts' };
 
 /**
  * Invariants (test/conformance/vip-invariants.ts checks them for unit tests and the simulator):
- * - Each exclusive VIP is carried, which means that it has an interface here. Each carried VIP is
- *   placed, and no placed VIP is forbidden.
+ * - Each list of VIPs contains the next. `#placed` has no forbidden VIP. `#carried` has the placed
+ *   VIPs that have an interface on this host. `#exclusive` has the carried VIPs that only the
+ *   leader holds.
  * - The two controllers never hold the same VIP.
  * - When {@link take} returns, no forbidden VIP is held. The controller of the exclusive VIPs then
  *   holds VIPs only if the duty has the lease, and only under the duty's term.
@@ -154,8 +158,10 @@ export class LocalVips implements VipHolder {
     this.#deps = deps;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(deps.unmanaged ?? NO_UNMANAGED_DEPS);
-    // VIPs that leave the spec may be removed in batches. A forbidden or yielded VIP must go at
-    // once, because another host may be using it already.
+    // Says whether a VIP that this host must give up may stay for a few more turns, so that many
+    // VIPs can be removed in batches. A VIP that has merely left the spec may. A forbidden VIP must
+    // go at once, because another host may be using it already. So must a VIP that is *yielded*,
+    // which means left to a non-member that has claimed it (`onConflict: yield`).
     const mayLeaveLater = (address: string): boolean =>
       !this.#forbidden.has(address) && !this.#claimants.yielded(address);
     const common = { clock, link, log, marginMs: AGENT_MARGIN_MS, mayLeaveLater };
@@ -277,8 +283,9 @@ export class LocalVips implements VipHolder {
   /** Whether the leader must leave this VIP unclaimed for now, and only keep it fenced. */
   #mustWait(address: string, { hold }: VipDuty): boolean {
     if (hold === null) return false;
-    // The newer spec that has not been placed yet may have removed this VIP. Keeping the VIP for
-    // another turn is harmless, but claiming it from the old spec is not.
+    // The spec has changed, but this class has put off reading it, and the new spec may no longer
+    // have this VIP. Keeping a held VIP for another turn is harmless, but this host must not newly
+    // claim a VIP on the basis of the old spec.
     if (this.#isBehind && !this.#vip.holds(address, hold.epoch)) return true;
     return this.#unannounced.has(address);
   }
@@ -292,9 +299,10 @@ export class LocalVips implements VipHolder {
       ({ address }) => this.#ecmpAddresses.has(address) && !this.#vip.holds(address),
     );
     const vips = all.filter(({ address }) => !this.#unannounced.has(address));
-    // If the spec has lost its last ECMP VIPs while they are still held, the controller gets an
-    // empty list but no refusal. It then removes the VIPs in batches. A refusal would make it
-    // remove all of them in one turn.
+    // The controller gets a list of VIPs and a *refusal*, a reason to hold none of them. A refusal
+    // makes it remove all VIPs in one turn, while an empty list makes it remove them in batches. So
+    // if the last ECMP VIPs have left the spec but are still held, it gets an empty list and no
+    // refusal.
     const isIdle = vips.length === 0 && (all.length > 0 || !this.#ecmp.controller.holding());
     const problem = isIdle ? (this.impairment() ?? 'no VIP is in ECMP mode') : null;
     const { eligible, reason } = eligibilityOf(this.#deps.view(), { marginMs: 0, problem });
@@ -307,8 +315,9 @@ export class LocalVips implements VipHolder {
   }
 
   /**
-   * The awaited VIPs that can be fenced in advance. If keepalived holds one of them on this very
-   * host, a closed fence would cut off its clients, so that VIP is left out.
+   * Of the VIPs that a tool such as keepalived still holds (`#awaited`), those that are not on this
+   * host, and so can be fenced in advance. If the tool holds a VIP on this very host, a closed
+   * fence would cut off that VIP's clients.
    */
   #elsewhere(): readonly VipPlacement[] {
     if (this.#awaited.length === 0) return [];
@@ -497,8 +506,9 @@ export class LocalVips implements VipHolder {
    * stays, closed, because the host would otherwise answer for that VIP beside the next holder.
    */
   stop(): void {
-    // Check again: the release has deleted any unmanaged copy of a VIP, but keepalived, for one,
-    // adds its copy back within a second.
+    // Look for unmanaged VIPs again. When this host released a VIP, that also deleted any other
+    // program's copy of the address, but a program such as keepalived adds its copy back within a
+    // second.
     this.#findUnmanaged(this.#deps.view().state, this.#deps.table.links());
     this.#vip.stop({ fenceStays: this.#unmanaged.any() });
   }

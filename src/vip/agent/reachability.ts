@@ -49,11 +49,14 @@ const CONFIRM_AFTER_MS: Millis = 200;
  */
 const ANSWER_MS: Millis = 100;
 /**
- * During an outage, `currentProblem` is called over and over. To limit ARP traffic, it reuses the
- * result of a probe for this long.
+ * While a VIP is down, {@link Reachability.currentProblem} is called over and over, and each call
+ * would send an ARP or NDP request. To limit that traffic, a result is reused for this long.
  */
 const POLL_MS: Millis = 250;
-/** For this long after an election, no result is reused, because the VIP is about to come back. */
+/**
+ * For this long after an election, {@link Reachability.currentProblem} asks the network at each
+ * call instead of reusing its last result, because the new leader is about to claim the VIP.
+ */
 const NEW_LEADER_MS: Millis = 60;
 const CONNECT_MS: Millis = 500;
 const CONNECTS_AT_ONCE = 32;
@@ -86,8 +89,9 @@ export class Reachability {
   /** By VIP, the last test's result. Replaced by each test, and emptied when the leader changes. */
   #results: ReadonlyMap<string, OwnObservation> = new Map();
   /**
-   * The VIPs that this host has reached at some time, under any leader. On some networks members
-   * can never reach a VIP although clients do, so a failure means more if the VIP is listed here.
+   * The VIPs that this host has reached at some time, under any leader. On some networks, members
+   * can never reach a VIP although clients do. So a failed test is evidence against the leader only
+   * for a VIP that has been reached before.
    */
   #everReached: ReadonlySet<string> = new Set();
   /**

@@ -16,7 +16,10 @@ import { type UnmanagedVip, unmanagedOf, unmanagedRemedy } from '../unmanaged.ts
 export interface UnmanagedDeps {
   /** The network configuration files that name an address. */
   readonly filesNaming: (address: string) => readonly string[];
-  /** Writes the list to disk, so that the cleanup after the agent's exit also leaves the fence. */
+  /**
+   * Writes the list of unmanaged VIPs to disk. The cleanup that runs after the agent's exit then
+   * knows that it must leave the fence in place.
+   */
   readonly note: (unmanaged: readonly UnmanagedVip[]) => void;
 }
 
@@ -40,8 +43,10 @@ export class UnmanagedVips {
   update(vips: readonly string[], links: readonly Link[], ours: readonly VipPlacement[]): void {
     const before = this.#present;
     this.#present = unmanagedOf(vips, links, ours);
-    // If the unmanaged address had the prefix length that Holdfast uses, a claim has turned it into
-    // Holdfast's own address. It no longer looks unmanaged, but its file can still bring it back.
+    // Suppose that another program has added a VIP with the prefix length that Holdfast uses too.
+    // When this host claims that VIP, the address becomes Holdfast's own, and no longer looks
+    // unmanaged. It is still tracked, because a network configuration file can bring it back after
+    // a release.
     const adopted = before.filter(
       (unmanaged) =>
         ours.some(({ address }) => address === unmanaged.address) &&

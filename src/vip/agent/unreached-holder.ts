@@ -15,8 +15,9 @@ import type { Observation, ObservationReport } from '../../cluster/status/observ
 import type { ClusterView } from '../../cluster/view.ts';
 
 /**
- * How many reports in a row from one member must say that the VIP does not answer. Reports come
- * about a second apart, and each stands for two failed attempts.
+ * How many reports in a row from one member must say that the VIP does not answer, before the
+ * leader counts that member as unable to reach it. Reports come about a second apart, and a member
+ * sends one only after two attempts have failed.
  */
 const FAILED_REPORTS = 4;
 /** How many members must agree. If only n2 cannot reach n1, the fault may just as well be n2's. */
