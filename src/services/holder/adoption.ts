@@ -39,13 +39,14 @@ const ROUNDS_PER_RANK = 2;
 const PROMPT_RANKS = 3;
 /**
  * A holder without a grant announces its VIP by gratuitous ARP or NDP once a second. Where a
- * firewall drops pings, that is the holder's only sign of life, so each announcement counts for
- * this many rounds, until the next one is overdue.
+ * firewall drops pings, that is the holder's only sign of life. So after each announcement, the
+ * holder is taken to be alive for this many rounds, by which time the next one should have come.
  */
 const ANNOUNCEMENT_ROUNDS = 5;
 /**
  * A holder does not begin its regular announcements until about 3 s after its grant has ended (rule
- * K5). So no announcement is overdue in the first rounds for which a VIP is watched.
+ * K5). So for this many rounds after this host starts to watch a VIP, a missing announcement is not
+ * taken as a sign that the holder has died.
  */
 const FIRST_ANNOUNCEMENT_ROUNDS = 14;
 
@@ -69,13 +70,19 @@ export interface Candidate {
 class Watch {
   /** The MAC that last answered for the VIP, or announced it. */
   holder: string | null = null;
-  /** Whether that sign of life was a timely reply to a ping. If so, the next one is due at once. */
+  /**
+   * Whether the holder's last sign of life was a timely reply to a ping. If so, a single unanswered
+   * ping makes the VIP count as silent.
+   */
   answersPing = false;
   /** The round of the last sign of life. */
   heardRound = Number.NEGATIVE_INFINITY;
   /** The round in which the VIP is pinged next. */
   dueRound = 0;
-  /** Raised by {@link countSilence}, and reset by {@link hear}. */
+  /**
+   * How many rounds have found the VIP silent since the holder's last sign of life. Raised by
+   * {@link countSilence}, and reset by {@link hear}.
+   */
   silentRounds = 0;
   /** The unanswered ARP or NDP probes since the last sign of life. */
   unansweredProbes = 0;
@@ -102,9 +109,9 @@ class Watch {
    */
   countSilence(liveHostsAhead: number): boolean {
     const waitRounds = liveHostsAhead * ROUNDS_PER_RANK;
-    // The count stops just past this host's turn. A host that was cut off saw all others as dead,
-    // and would otherwise return with so many silent rounds that it skips the wait for the hosts
-    // ahead.
+    // The count is capped at one more than this host has to wait. Suppose that this host is cut
+    // off, so that all others seem dead. Without the cap, it would collect so many silent rounds
+    // that, once reconnected, it would not wait for the live hosts ahead of it.
     this.silentRounds = Math.min(this.silentRounds, waitRounds) + 1;
     return this.silentRounds > waitRounds;
   }
@@ -150,7 +157,10 @@ function poolGateways({ spec, services }: ClusterState, vips: readonly Candidate
 
 export class Adoption {
   readonly #deps: AdoptionDeps;
-  /** By address, the VIPs of the last round. Rebuilt by {@link round}, emptied by {@link reset}. */
+  /**
+   * By address, what is known about the holder of each VIP that the last round watched. Rebuilt by
+   * {@link round}, and emptied by {@link reset}.
+   */
   #watches = new Map<string, Watch>();
   /** Listens for other hosts' announcements, from the first round until {@link reset}. */
   #announcements: ClaimSource | undefined;
@@ -206,7 +216,8 @@ export class Adoption {
 
   /**
    * Records a reply that came after its ping or probe had timed out. On such a slow network the
-   * next replies will be late too, so this one counts for as long as an announcement does.
+   * next replies will be late too. So the holder is taken to be alive for `ANNOUNCEMENT_ROUNDS`,
+   * and not just until the next ping times out.
    */
   #hearLate(address: string, mac: string): void {
     this.#watches.get(address)?.hear(mac, this.#round, false);
@@ -249,8 +260,9 @@ export class Adoption {
     state: ClusterState,
   ): Promise<readonly Watched[]> {
     const near = silent.filter((it) => it.ahead.length <= it.watch.silentRounds + PROMPT_RANKS);
-    // Only a few members are checked in the first round. Each host starts with the member just
-    // ahead of it, so that the hosts do not all probe the same one.
+    // `check` makes first contact with only a few members at a time, from the start of its list. So
+    // the list is reversed: each host starts with the member just ahead of it in the adoption
+    // order, and the hosts do not all probe the same member.
     const ids = new Set(near.flatMap((it) => it.ahead.toReversed()));
     await members.check([...ids].flatMap((id) => memberById(state, id) ?? []));
     const turns: Watched[] = [];

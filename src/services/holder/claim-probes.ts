@@ -16,8 +16,9 @@ import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
 
 /**
- * If a running member has given a VIP up within this time, no other device is likely to use the
- * address. The claim then does not wait for the budget, which would lengthen a planned move.
+ * Suppose that the VIP's previous holder has released it within this time. No other device is then
+ * likely to use the address. So if the link's budget has no room for a probe, this host claims the
+ * VIP without one, because waiting would lengthen a planned move.
  */
 const HANDED_OVER_MS: Millis = 10_000;
 
@@ -41,7 +42,8 @@ export class ClaimProbes {
   beforeClaim(entry: Entry, formerOwners: FormerOwners | undefined): boolean {
     if (isRefused(entry.state)) return this.send(entry, 'check');
     if (this.#deps.shared.claimOf(entry) !== undefined) return this.send(entry, 'claim');
-    // This host takes the VIP without a leader only after probes that got no answer (adoption.ts).
+    // An `adopted` VIP is one that this host takes over without a leader. adoption.ts has already
+    // probed that VIP and got no answer, so no further probe is needed.
     if (entry.state?.basis === 'adopted') return true;
     const [former] = formerOwners?.get(entry.address) ?? [];
     const sinceMs =

@@ -59,10 +59,10 @@ function slotOf(
 }
 
 /**
- * The VIPs whose egress does not work for destinations behind the default route. A rule translates
- * only what leaves through the VIP's interfaces. If the VIP is on eth1 and the default route uses
- * eth0, the pods' connections leave without the VIP as their source. A pool with its own gateway
- * does not have this problem.
+ * The VIPs whose egress does not work for destinations behind the default route. A VIP's NAT rule
+ * applies only to packets that leave through that VIP's interfaces. If the VIP is on eth1 and the
+ * default route uses eth0, the pods' connections leave without the VIP as their source. A pool with
+ * its own gateway does not have this problem.
  */
 export function bypassedVips(
   rules: readonly EgressRule[],

@@ -61,11 +61,14 @@ import { isRefused, type VipEvent, type VipState } from './vip-state.ts';
  * If its answer comes later, the VIP stays claimed, and the answer raises an alarm.
  */
 const PROBE_MS: Millis = 5;
-/** Refused VIPs are probed again this often. Other hosts' claims are read at least as often. */
+/**
+ * This host *refuses* a VIP that it cannot hold, as when another device uses the address. It probes
+ * such VIPs again at this interval, and reads other hosts' claims at least as often.
+ */
 const RECHECK_MS: Millis = 1_000;
 /**
- * After an address conflict or a kernel error, the VIP stays refused for this long. That spans two
- * rechecks, so that one lost probe does not make the address look free.
+ * After an address conflict or a kernel error, this host refuses to hold the VIP for this long. The
+ * VIP is probed at least twice in that time, so one lost probe does not make the address look free.
  */
 const BLOCK_MS: Millis = 2_500;
 /** While this host holds any VIP, it reads other hosts' claims from the responder this often. */
@@ -102,13 +105,13 @@ export interface RefusedVip {
 }
 
 /**
- * Invariants, between two calls or steps:
+ * Invariants, which hold between calls of this class's methods, and between steps:
  *
  * - The responder answers only for VIPs in the phase `held`.
  * - A VIP that is not assigned to this host has the basis `adopted` or `revoked`, or no state.
- * - The responder has open ports, or a hold mode other than `exclusive`, only for VIPs that have a
- *   state.
- *   The exception is what an earlier instance left behind because an error interrupted its stop.
+ * - The responder keeps settings only for VIPs that have a state. The settings are the Service
+ *   ports on which it admits traffic, and whether the VIP may outlast a grant (hold-modes.ts). The
+ *   exception is what an earlier instance of this class left behind because its `stop` threw.
  *
  * See also the invariants of {@link Entry}.
  */
@@ -117,13 +120,14 @@ export class GrantedVips {
   readonly #deps: GrantedVipsDeps;
   readonly #entries = new VipEntries();
   /**
-   * The VIPs whose interface the next steps will choose. A VIP is added when it is new, when its
-   * Services or the host's links change, and for each recheck. {@link #step} removes it.
+   * The VIPs whose interface the next steps will choose. A VIP is added when it is new, or when its
+   * Services or the host's links change. A VIP that this host could not hold is added once a
+   * second, to try again. {@link #step} removes the VIPs that it handles.
    */
   readonly #queue = new Set<Entry>();
   /**
-   * The VIPs that have lost their state, but whose ports are still open in the responder. Added by
-   * {@link #on}, and removed by {@link #closeGone}.
+   * The VIPs that this host has given up, but for whose Service ports the responder still admits
+   * traffic. Added by {@link #on}, and removed by {@link #closeGone}.
    */
   readonly #gone = new Set<Entry>();
   /**
@@ -137,8 +141,8 @@ export class GrantedVips {
   /** The interfaces for each pool. Replaced by {@link setPlaces}. */
   #places: PoolInterfaces;
   /**
-   * The links as the controller sees them. Rebuilt from `#places` when a VIP's interface may
-   * change.
+   * This host's links, in the form in which the controller gets them; see {@link linksOf}. Rebuilt
+   * from `#places` after each change that could move a VIP to another interface.
    */
   #links: Link[];
   /** Until when this host may hold VIPs, as last given to {@link extend}. No step runs after it. */
@@ -292,10 +296,10 @@ export class GrantedVips {
   }
 
   /**
-   * Gives up the VIPs of `keep` pools that this host has lost, and returns whether there were any.
-   * A VIP is lost if the responder has heard another host claim it, and has stopped answering (rule
-   * K2). A VIP that no grant covers, and that is not sole, is also lost if its claim has taken too
-   * long, or if `isOver` says so.
+   * Gives up the VIPs of `keep` pools that this host can no longer hold, and returns whether there
+   * were any. That is so if the responder has heard another host claim the VIP, and has stopped
+   * answering (rule K2). A VIP that this host wants without a grant, and that is not sole, is also
+   * given up if it is unclaimed after `CLAIM_WITHIN_MS`, or if `isOver` returns true for it.
    */
   dropLost(isOver: (address: string) => boolean): boolean {
     const { clock, log, responder } = this.#deps;
@@ -347,7 +351,10 @@ export class GrantedVips {
     this.#extra.add(held, [0, this.#grantMs]);
   }
 
-  /** Call when the host's links, the spec or the members have changed, which may move VIPs. */
+  /**
+   * Takes a new choice of interfaces for the pools. Call when the host's links, the spec or the
+   * members have changed, because a VIP may then belong on another of this host's interfaces.
+   */
   setPlaces(places: PoolInterfaces): void {
     const hasChanged = places.fingerprint !== this.#places.fingerprint;
     this.#places = places;
@@ -385,7 +392,10 @@ export class GrantedVips {
     );
   }
 
-  /** The VIPs that this host wants although no grant covers them: the kept and the adopted ones. */
+  /**
+   * The VIPs that this host wants without having a grant for them. It has either lost its grant
+   * (`kept`), or taken the VIP without an assignment (`adopted`).
+   */
   uncovered(): readonly string[] {
     return this.#entries.in('kept', 'adopted').map(addressOf);
   }
@@ -469,15 +479,16 @@ export class GrantedVips {
   }
 
   /**
-   * Closes the ports of the VIPs that this host has given up. This must come after the responder
-   * has stopped handling those VIPs. Clients still send to this host for a moment, and while the
-   * responder handles a VIP, it drops the packets for closed ports.
+   * Removes the given-up VIPs' Service ports from the responder's list of allowed ports. The VIPs
+   * themselves must have been removed from the responder first. Clients still send to this host for
+   * a moment, and a responder that still had the VIP, but not its ports, would drop their packets.
    */
   #closeGone(): void {
     for (const entry of this.#gone) {
       this.#holdModes.set(entry, 'exclusive');
       this.#deps.responder.allow(entry.address, []);
-      // If this host already wants the address again, the links belong to its new entry.
+      // Forget the additional links on which the VIP was announced. If this host already wants the
+      // address again, keep them, because they now belong to the address's new entry.
       if (!this.#entries.get(entry.address))
         this.#otherLinks.set(entry.address, [], () => undefined);
       this.#gone.delete(entry);
@@ -485,9 +496,9 @@ export class GrantedVips {
   }
 
   /**
-   * Schedules the next step, if any VIP needs one. No step runs after the deadline, nor before the
-   * first one. An agent that has just restarted may have outdated assignments, and must not probe
-   * or claim their VIPs.
+   * Schedules the next step, if any VIP needs one. Steps run only while this host may hold VIPs,
+   * that is, after {@link extend} has set a deadline and until that deadline. Otherwise an agent
+   * that has just restarted could probe or claim VIPs on the basis of outdated assignments.
    */
   #schedule(delayMs: Millis): void {
     const { clock } = this.#deps;
@@ -636,10 +647,11 @@ function addressOf({ address }: Entry): string {
 }
 
 /**
- * The links as the controller should see them. The controller fences a VIP on its own link, on the
- * uplinks, and on other links with an address in the VIP's subnet. The last kind matters only for
- * VIPs that are addresses of the host, which Service VIPs are not, so the addresses are removed
- * here. The interfaces that a pool lists do need the fence, so they are marked as uplinks.
+ * Adapts the list of links, so that the controller puts the fence on the right ones. The controller
+ * fences a VIP on the VIP's own link, on links marked `isUplink`, and on links that have an address
+ * in the VIP's subnet. That last rule is needed only for a VIP that is configured as an address of
+ * the host. A Service VIP is not, so the links' addresses are removed here to turn the rule off.
+ * The interfaces that a pool lists do need the fence, so they are marked `isUplink`.
  */
 function linksOf({ links, listedLinks }: PoolInterfaces): Link[] {
   return links.map((link) => ({

@@ -48,8 +48,9 @@ const PROBE_EVERY_MS: Millis = 1_000;
 /** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
 /**
- * A former owner that has given its VIP up in good health is abandoned only after this much
- * silence, because it may just be paused. After about this time, Kubernetes gives up on a node too.
+ * If a former owner gave its VIP up in a planned move and falls silent later, it may just be
+ * paused. So it is abandoned only after this much silence. After about this time, Kubernetes gives
+ * up on a node too.
  */
 const ABANDON_AFTER_MS: Millis = 40_000;
 /** The longest time between two heartbeats, in any timing profile. */
@@ -158,12 +159,15 @@ export class ConnectionHandover {
    */
   readonly #abandoned = new WeakSet<FormerOwner>();
   /**
-   * For each record, whether its owner lost the VIP because it failed. Set when this agent first
-   * sees the record; a record from before the agent's start counts as a planned move.
+   * For each record of a former owner, whether that host lost the VIP by failing, and not in a
+   * planned move. Set when this agent first sees the record; a record from before the agent's start
+   * counts as a planned move.
    *
-   * The failure counts for as long as the record exists. A host that has recovered therefore loses
-   * its old connections in a later silence of a few seconds. But this host cannot tell it from one
-   * whose agent was killed and that reboots later, and the clients of that host would hang.
+   * A host that failed is abandoned after 3.5 s of silence instead of 40 s, for as long as its
+   * record exists. So if it recovers and later pauses for a few seconds, its old connections are
+   * reset. That is accepted, because it looks the same as a host whose agent was killed and that
+   * reboots later. The rebooted host has lost its connections, and their clients would hang unless
+   * it is abandoned.
    */
   readonly #hasFailed = new WeakMap<FormerOwner, boolean>();
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
@@ -216,9 +220,9 @@ export class ConnectionHandover {
    */
   displace(address: string, mac: string): void {
     const id = this.#state.members.find(({ macs }) => macs.includes(mac))?.id;
-    // If this host already forwards the VIP's connections to a former owner, the ring stays as it
-    // is. The other member may have no ring of its own. Placed ahead of that former owner, it would
-    // then reset the former owner's connections instead of passing them on.
+    // If this host holds the VIP and already has a ring for it, the member with this MAC is not
+    // added. That member may not be forwarding the VIP's packets at all. Placed ahead of a former
+    // owner, it would then reset the former owner's connections instead of passing them on.
     const isInUse = this.#deps.holds(address) && this.#rings.has(address);
     if (id !== undefined && !isInUse) this.#addUnrecorded(address, id);
   }
@@ -302,9 +306,9 @@ export class ConnectionHandover {
     const { others, isLast } = position;
     if (known !== undefined && !isNewLink) known.others = others;
     else if (!isLast) {
-      // The last host of a ring gets no new table. Any packet that reaches it belongs to its own
-      // connections or to none, and kube-proxy handles both. So the last host needs no agent
-      // either.
+      // This host is not the last of the ring, so it needs a table in order to forward. The last
+      // host needs neither a table nor a running agent: any packet that reaches it belongs to its
+      // own connections or to none, and kube-proxy handles both cases.
       if (link?.mac == null) return;
       const mayBeUsed = mayHaveConnections || known !== undefined;
       const isComplete = !(mayBeUsed || formers.includes(selfId) || holds(address));
@@ -345,9 +349,10 @@ export class ConnectionHandover {
   }
 
   /**
-   * Adds the member in `#displaced` to the log's records. If that member is this host, it comes
-   * first. Any other goes behind the owners that have released the VIP since. Those owners do not
-   * know of the member, and it does not know of them, so it would not pass their packets on.
+   * Returns the log's former owners, plus any member that has served the VIP without a record in
+   * the log (`#displaced`). If that member is this host, it comes first. Another member goes behind
+   * the owners that released the VIP after the member was noticed. The member does not know of
+   * those owners, so if it came ahead of them, it would not pass their packets on.
    */
   #withUnrecorded(address: string, recorded: readonly FormerOwner[]): readonly FormerOwner[] {
     const displaced = this.#displaced.get(address);
@@ -406,7 +411,10 @@ export class ConnectionHandover {
       .flatMap((id) => memberById(this.#state, id) ?? []);
   }
 
-  /** The MAC of the first of those hosts that is not gone; null if all are. */
+  /**
+   * The MAC of the first host after this one in the ring that this host can forward to, and that is
+   * not gone. Null if there is no such host.
+   */
   #nextHop(address: string, ring: Ring): string | null {
     const table = this.#membersOn(ring.link.name);
     const macs = this.#hopsOf(address, ring).map((member) => table?.connectionsMacOf(member));
@@ -446,9 +454,9 @@ export class ConnectionHandover {
     this.#isProbing = true;
     this.#timer?.cancel();
     this.#timer = null;
-    // The leader takes a VIP from a failed member one grant length after that member's last
-    // heartbeat ack. The member may have failed up to one heartbeat after the ack, and has been
-    // silent since.
+    // Work out how long a member must already have been silent if the leader has just taken its VIP
+    // away. The leader does so one grant length after the member last acknowledged a heartbeat. The
+    // member may have lived for up to one more heartbeat interval, so that is subtracted.
     const silentMs = (this.#state.services?.grantMs ?? 0) - LONGEST_HEARTBEAT_MS;
     for (const [name, rings] of Map.groupBy(this.#rings.values(), ({ link }) => link.name)) {
       const table = this.#membersOn(name);
@@ -476,7 +484,8 @@ export class ConnectionHandover {
   }
 
   /**
-   * Whether the leader has taken a VIP from this member within the last seconds, for its silence.
+   * Whether the leader has taken a VIP from this member in the last few seconds, because the member
+   * had stopped answering heartbeats.
    */
   #hasJustFailed(id: NodeId): boolean {
     const nowWallMs = this.#deps.clock.wallNow();
@@ -488,16 +497,18 @@ export class ConnectionHandover {
   }
 
   /**
-   * Abandons the hosts whose connections cannot have survived. A host that lost the VIP because it
-   * failed is abandoned as soon as it is lost. Any other gets `ABANDON_AFTER_MS`.
+   * Abandons the former owners whose connections cannot have survived. If the VIP left a host
+   * because that host failed, the host is abandoned after 3.5 s of silence. After a planned move,
+   * it is abandoned only after `ABANDON_AFTER_MS` of silence.
    */
   #abandonLost(): void {
     for (const [address, { link }] of this.#rings) {
       const table = this.#membersOn(link.name);
       for (const former of this.#formers(address)) {
-        // If this host has adopted the VIP, the host to watch is the silent owner, which has no
-        // record yet. So the record of the adoption is abandoned in the owner's place; see
-        // `#hasLostOwner`.
+        // If this host has adopted the VIP, the list has a record of this host itself, made at the
+        // adoption. The host that may have died is then the VIP's owner, which has no record as a
+        // former owner yet. So if the owner stays silent, this host's own record is marked as
+        // abandoned instead, and `#hasLostOwner` reads that as "the owner is dead".
         const owner = this.#state.services?.assignments.get(address)?.owner;
         const isAdoption =
           former.id === this.#deps.selfId && former === this.#displaced.get(address);

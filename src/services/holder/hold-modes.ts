@@ -24,7 +24,10 @@ interface HoldModesDeps {
 
 export class HoldModes {
   readonly #deps: HoldModesDeps;
-  /** The VIPs that the responder has been told are sole. Only VIPs that this host answers for. */
+  /**
+   * The VIPs that the responder has been told are sole. A VIP is added only after this host has
+   * begun to answer for it.
+   */
   readonly #sole = new Set<Entry>();
   /** Caches {@link soleAddresses}. Reset to null when {@link set} changes `#sole`. */
   #soleList: readonly string[] | null = null;

@@ -24,8 +24,9 @@ const OVERDUE_AFTER = 0.6;
  */
 const FIRST_GRANT_MS: Millis = 3_000;
 /**
- * A leader that cannot commit says so in every heartbeat, and never says that it has recovered. So
- * each such notice counts for this long.
+ * A leader that cannot commit log entries, as with a full disk, says so in every heartbeat. It
+ * sends no message when it has recovered. So this host regards the leader as unable to commit for
+ * this long after each such heartbeat.
  */
 const NOTICE_MS: Millis = 1_000;
 /**
@@ -41,8 +42,9 @@ export interface KeeperState {
   /** When the phase changes to `overdue`, unless another grant arrives first. */
   readonly overdueAt: Millis;
   /**
-   * An agent that has inherited VIPs is `ungranted` from its start, although a leader may well
-   * exist. So it adopts no further VIP before this time.
+   * This host adopts no VIP for lack of a grant before this time. An agent that takes over VIPs
+   * from the previous agent on its host is `ungranted` from its start, although a leader may well
+   * exist. The delay gives that leader's first grant time to arrive.
    */
   readonly adoptFrom: Millis;
   /**
@@ -53,9 +55,10 @@ export interface KeeperState {
   /** Until this time, the leader is known to be unable to commit a move of a VIP (rule K6). */
   readonly stalledUntil: Millis;
   /**
-   * Set when the leader says that this host lags behind the log, as with a full disk (rule K7). The
-   * host may then keep only these of its routed VIPs. Null otherwise, and cleared by the next
-   * grant.
+   * A host that cannot apply the log, as with a full disk, does not learn that its VIPs have moved.
+   * The leader then lists the VIPs that no other member has taken over, and the host withdraws the
+   * routes of all its other VIPs (rule K7). This is that list. It is null until the leader sends
+   * one, and again after the next grant.
    */
   readonly irreplaceable: ReadonlySet<string> | null;
 }

@@ -47,11 +47,15 @@ const ANNOUNCE_EVERY_MS: Millis = 1_000;
 /** Carries out the keeper's decisions in the kernel; see service-vips.ts. */
 export interface KeeperTarget {
   assign(vips: readonly Allocation[], state: ClusterState, hasGrant: boolean): void;
-  /** The VIPs of `keep` pools last until `deadline`, and all others until `grantDeadline`. */
+  /**
+   * Lets this host hold the VIPs of `keep` pools until `deadline`, and all its other VIPs until
+   * `grantDeadline`.
+   */
   renew(deadline: Millis, grantDeadline: Millis): void;
   /**
-   * Runs `act` on this host's VIPs. Returns undefined if `act` throws, and without running it while
-   * this host cannot hold any Service VIP.
+   * Runs `act` on the object that manages this host's VIPs, and returns the result. Returns
+   * undefined if `act` throws. While this host cannot hold any Service VIP, `act` is not run, and
+   * the result is undefined too.
    */
   withVips<T>(act: (vips: GrantedVips) => T): T | undefined;
   /** The interfaces for each pool; null while this host cannot hold any Service VIP. */
@@ -89,8 +93,9 @@ export class Keeper {
   /** The latest deadline that the kernel has been given. Only {@link #renew} raises it. */
   #deadline: Millis = 0;
   /**
-   * The uncovered VIPs that remain to be announced in the current pass. {@link #announce} takes a
-   * batch in each tick. When the list is empty, it refills the list, at most once a second.
+   * The VIPs that this host holds without a grant are announced in batches. This lists those whose
+   * turn has not come yet. {@link #announce} takes one batch in each tick, and refills the empty
+   * list at most once a second.
    */
   #unannounced: string[] = [];
   /** When `#unannounced` was last refilled. */
@@ -154,9 +159,13 @@ export class Keeper {
   }
 
   /**
-   * Handles a message in the leader's heartbeat. `behind` and `stalled` are explained in
-   * cluster/grants/notices.ts. `returned` means that a previous holder is back after a silence, and
-   * may have misled clients, so the VIPs in `keep` are announced again.
+   * Handles a notice in the leader's heartbeat. There are three kinds:
+   *
+   * - `behind`: this host lags behind the log. Of its routed VIPs, it may hold only those in
+   *   `keep`.
+   * - `stalled`: the leader cannot commit a move of a VIP, so this host may have to adopt VIPs.
+   * - `returned`: a previous holder is back after a silence, and may have answered clients' ARP
+   *   requests. So the VIPs in `keep` are announced again.
    */
   notice({ kind, keep }: GrantNotice): void {
     const now = this.#deps.clock.now();
@@ -170,7 +179,8 @@ export class Keeper {
   }
 
   /**
-   * Whether this host acts without a grant. Never true in a cluster that has had no `keep` pool.
+   * Whether this host's grant has run out, so that it holds the VIPs of `keep` pools on its own
+   * authority. That state is never entered in a cluster that has had no `keep` pool.
    */
   lacksGrant(): boolean {
     return this.#grant.phase === 'ungranted';
@@ -250,14 +260,15 @@ export class Keeper {
 
   /**
    * Gives up the VIPs that the kernel has fenced or yielded, because another host may hold them by
-   * now. Also gives up those whose time without a grant is over.
+   * now. Also gives up adopted VIPs once the leader has been back for long enough to assign them,
+   * and routed VIPs that the leader has told this host to withdraw.
    */
   #dropLost(now: Millis): void {
     const hasLapsed = now >= this.#deadline - AGENT_MARGIN_MS;
     const areAllOver = hasLapsed || adoptionsHaveEnded(this.#grant, now);
     const isOver = (address: string): boolean => areAllOver || this.#isSuperseded(address);
-    // A dropped VIP may still be assigned to this host. Publishing the assignments again then
-    // claims it anew, if there is a grant.
+    // A VIP that is dropped here may still be assigned to this host. `#publish` passes the
+    // assignments on again, so that this host claims such a VIP anew if it has a grant.
     if (this.#deps.target.withVips((vips) => vips.dropLost(isOver))) this.#publish();
   }
 

@@ -40,13 +40,15 @@ const WAIT_MS: Millis = 25;
 /** A member needs no probe for this long after a beacon. Beacons are 200 ms apart. */
 const BEACON_VALID_MS: Millis = 300;
 /**
- * This host's requests to one member are this far apart, multiplied by the number of other members.
- * All members together then make a host send about two replies a second, in a cluster of any size.
+ * This time, multiplied by the number of other members, is the pause between two ARP or NDP
+ * requests from this host to the same member. Each host then has to send about two replies a second
+ * in total, in a cluster of any size.
  */
 const REQUEST_SPACING_MS: Millis = 500;
 /**
- * At this interval, one of the members that send beacons is *greeted* with a ping that is not
- * needed. If its beacons end later, this host already knows whether a missed ping means anything.
+ * A member that sends beacons needs no ping. Still, at this interval one such member is pinged, or
+ * *greeted*, to learn whether it answers pings at all. If its beacons end later, this host then
+ * knows whether an unanswered ping is a sign of failure.
  */
 const GREET_EVERY_MS: Millis = 1_000;
 /**
@@ -90,7 +92,10 @@ export class LinkMembers {
   /** The link's latest description. {@link memberTables} replaces it with each lookup. */
   link: Link;
   readonly #deps: LinkMembersDeps;
-  /** Added and, once forgotten, removed by {@link #peersOf}. */
+  /**
+   * What this host has heard from each member. {@link #peersOf} adds the records, and removes those
+   * that no caller has used for a while.
+   */
   readonly #peers = new Map<NodeId, Peer>();
   readonly #sources: PingSources;
   /** When {@link readBeacons} last ran. */
@@ -126,7 +131,10 @@ export class LinkMembers {
     return peer?.mac ?? macs[0] ?? null;
   }
 
-  /** Whether the member has been silent for this long, not counting any stall of the network. */
+  /**
+   * Whether the member has been silent for this long. Time in which this host heard nobody at all
+   * does not count, because the network may have been at fault.
+   */
   isSilentAlone(id: NodeId, forMs: Millis): boolean {
     return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
   }
@@ -155,8 +163,8 @@ export class LinkMembers {
   }
 
   /**
-   * Whether the member is gone. The caller resets the member's connections if so, and therefore
-   * this logs the event `host.gone`, once for each silence.
+   * Whether the member is *gone*: silent for so long that the caller will reset its connections. If
+   * so, this also logs the event `host.gone`, once for each period of silence.
    */
   #givesUp(peer: Peer): boolean {
     if (!peer.silence.isGone()) return false;
@@ -179,7 +187,10 @@ export class LinkMembers {
     }
   }
 
-  /** Whether the member was gone and has sent no beacon since; see {@link Peer.mayBeBooting}. */
+  /**
+   * Whether the member may still be rebooting: its host had stopped answering for seconds, and its
+   * agent has sent no beacon since. See {@link Peer.mayBeBooting}.
+   */
   mayBeBooting(id: NodeId): boolean {
     return this.#peers.get(id)?.mayBeBooting === true;
   }
@@ -204,9 +215,8 @@ export class LinkMembers {
   }
 
   /**
-   * One round of probes. Pings the members that have sent no beacon lately, and sends a request to
-   * those that do not answer, as far as one is due.
-   *
+   * One round of probes. Pings the members that have sent no beacon lately. A member that does not
+   * answer also gets an ARP or NDP request, unless it is too early for another one.
    * @param delayMs how long after a member's last beacon the first request to it may go out
    */
   async check(members: readonly Member[], delayMs: Millis = 0): Promise<void> {
@@ -217,10 +227,11 @@ export class LinkMembers {
     const quiet = peers.filter((peer) => !isActive(peer));
     if (quiet.length === 0 && !isGreetingDue) return;
     const all = [...this.#peers.values()];
-    // A lost member is normally probed only now and then. But if all members are silent, this host
-    // may be the one that is cut off, so it probes all of them in every round. Otherwise, when the
-    // partition ends, it would hear the beacons of some at once, and take those without an agent
-    // for gone.
+    // A *lost* member, one that has been silent for 3.5 s, is normally probed only now and then.
+    // But if all members are silent, this host may be the one that is cut off, so it probes all of
+    // them in every round. Otherwise, when the partition ends, beacons would show at once that the
+    // link works. A live member whose agent is stopped sends no beacon, and would count as dead
+    // until its next probe.
     const areAllSilent = this.#areAllSilent();
     let contacts = Math.max(1, FIRST_CONTACTS - all.filter((it) => it.probedAt > NEVER).length);
     const due = quiet.filter((peer) =>
@@ -239,8 +250,8 @@ export class LinkMembers {
       // member has never been heard, because the requests alone are too far apart to time a
       // silence.
       if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
-      // This missed ping has made the member gone or lost. Give it a last chance to answer a
-      // request.
+      // If this missed ping has just made the silence long enough for the member's connections to
+      // be given up, the member gets a last chance to answer an ARP or NDP request.
       if ((peer.silence.isGone() && !wasGone) || (peer.isLost() && !wasLost)) return true;
       // One missed ping needs no request. Several do, because a firewall may have begun to drop
       // pings.
@@ -253,8 +264,9 @@ export class LinkMembers {
 
   /**
    * Counts these members as silent for the past `forMs`. Call this when the leader has just taken
-   * their VIPs away for missed heartbeats, so that their clients do not wait through the whole
-   * grace a second time. An answer to the next probe still ends the silence.
+   * their VIPs away for missed heartbeats. A member's connections are reset only after 2.5 s of
+   * silence, and that wait should include the silence that the leader has already seen. An answer
+   * to the next probe still ends the silence.
    */
   presumeSilent(members: readonly Member[], forMs: Millis): void {
     for (const { silence } of this.#peersOf(members))
@@ -309,8 +321,9 @@ export class LinkMembers {
 
   /**
    * Call while a member is silent. If this host has also lost contact with the cluster, the whole
-   * network may have stalled, which delays the verdict on that member. An answer from any other
-   * host or gateway rules that out, so this looks for one.
+   * network may be at fault, so this host waits much longer before it resets the member's
+   * connections. An answer from any other host or gateway shows that the network works, and avoids
+   * that longer wait. This method probes for such an answer.
    */
   async ruleOutStall(members: readonly Member[]): Promise<void> {
     if (!this.#mayBeStalled(LATE_REPLY_MS / 2)) return;
@@ -443,8 +456,9 @@ export class LinkMembers {
   }
 
   /**
-   * Whether this host has no contact with the cluster, and has heard nothing on the link for so
-   * long.
+   * Whether the fault may lie with the network or with this host, and not with one member. That is
+   * so if this host has no contact with the cluster, and has heard no member or gateway on the link
+   * in the last `withinMs`.
    */
   #mayBeStalled(withinMs: Millis): boolean {
     const { clock, isCutOff } = this.#deps;

@@ -24,9 +24,10 @@ import { type Entry, isHeld, type VipEntries } from './vip-entries.ts';
  */
 const DEFEND_EVERY_MS: Millis = 10_000;
 /**
- * The longest that a defense against a member waits for the handover to be set up. Both hosts
- * answer for the VIP meanwhile, so this time counts toward the guarantee in
- * docs/design/without-quorum.md.
+ * When another member claims a VIP that this host holds, this host waits at most this long for the
+ * handover to be set up, and then announces the VIP anyway. Both hosts answer for the VIP during
+ * the wait. So it adds to the time for which a VIP can have two holders, which
+ * docs/design/without-quorum.md puts a limit on.
  */
 const MAX_DEFENSE_DELAY_MS: Millis = 200;
 /** The alarm about a conflict lasts this long after the last defense. */
@@ -84,8 +85,9 @@ export class OtherClaims {
     for (const [address, dueAt] of this.#undefended) {
       if (clock.now() < dueAt && !handover.isReady(address)) continue;
       this.#undefended.delete(address);
-      // If this host has no grant, its kernel has already given the VIP up on hearing the claim
-      // (rule K2). The fence then drops this announcement.
+      // Announcing is safe even if this host has no grant. Its kernel has then already given the
+      // VIP up on hearing the other member's claim, and the fence drops the announcement (rule K2
+      // in docs/design/without-quorum.md).
       defend(address);
     }
   }

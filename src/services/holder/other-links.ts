@@ -11,7 +11,10 @@ export class OtherLinks {
   readonly #links = new Map<string, readonly Link[]>();
   /** The VIPs that are being announced on their own link, from their `begin` to their `end`. */
   readonly #announced = new Set<string>();
-  /** One announcer for each other link, because an announcer can have only one link for a VIP. */
+  /**
+   * By interface name, the object that sends the announcements on that link. Each link needs its
+   * own, because one announcer can announce a given VIP on only one link.
+   */
   readonly #announcers = new Map<string, VipAnnouncer>();
   #create: (() => VipAnnouncer) | null = null;
 

@@ -38,13 +38,15 @@ const UNPROBED_GONE_MS: Millis = 300_000;
 /** What is known about a member is discarded when no caller has asked to probe it for this long. */
 const FORGET_MS: Millis = 10_000;
 /**
- * A lost member is forgotten sooner on a link without beacons. There, only connection handovers
- * probe a member, and they stop once it is lost. By the next handover the member may be back, and
- * the old verdict would reset its new connections.
+ * On a link without beacons, the record of a lost member is discarded after only this long without
+ * use. On such a link, only connection handovers probe a member, and they stop once it is lost. By
+ * the next handover the member may be back. If its record still said "lost", its new connections
+ * would be reset.
  */
 const FORGET_LOST_MS: Millis = 1_500;
 /**
- * The time of an event that has not happened. It is finite, so that it can be sorted and doubled.
+ * The time of an event that has not happened. It is not -Infinity, because sorting subtracts two
+ * such times, and `2 * NEVER` must sort as earlier still.
  */
 export const NEVER: Millis = -1e15;
 
@@ -54,7 +56,7 @@ export const NEVER: Millis = -1e15;
  * - `mayBeBooting` and `hasFailed` are set only if a beacon has been heard, because only a beacon
  *   clears them.
  * - A member that is lost is also gone, and a member that is gone is also silent.
- * - Any sign of life ends all three verdicts.
+ * - After any sign of life, the member is no longer silent, gone or lost.
  */
 export class Peer {
   /** The member's entry in the cluster state. Replaced whenever a caller passes a newer one. */
@@ -82,13 +84,16 @@ export class Peer {
    */
   mayBeBooting = false;
   /**
-   * Set when the beacons and the replies have ended together, and the member was then lost, as when
-   * its host is reset. Its old connections then stay reset although its kernel answers again. Not
-   * set if the agent had stopped earlier, because no beacon might follow. Cleared only by a beacon.
+   * Whether the member's whole host seems to have failed, as in a power cut: its beacons and its
+   * replies ended together, and it was then lost. While this is set, packets of its old connections
+   * get a reset, even if its kernel answers again. Only a beacon clears the flag. So it is not set
+   * if the agent had stopped before the host fell silent, because that agent might never send
+   * another beacon.
    */
   hasFailed = false;
   /**
-   * Probes the agent's port. Created when a caller first suspects a hang, and dropped at a beacon.
+   * Probes the agent's TCP port, to tell a hung host from a stopped agent. Created when a caller
+   * first suspects a hang, and discarded when a beacon shows that the agent runs.
    */
   hang: HangWatch | null = null;
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
@@ -144,7 +149,8 @@ export class Peer {
     this.silence.miss(now, mayBeStalled);
     this.hasFailed ||=
       this.isLost() && this.beaconAt > Math.max(NEVER, this.heardAt - LATE_REPLY_MS);
-    // Only a beacon clears the flag, so it must not be set where the network drops beacons.
+    // Only a beacon clears `mayBeBooting`. So it is set only if a beacon has been heard before; on
+    // a network that drops beacons, it would stay set for ever.
     if (this.beaconAt > NEVER && this.silence.isGone() && !areAllSilent()) this.mayBeBooting = true;
   }
 

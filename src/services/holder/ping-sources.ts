@@ -42,10 +42,10 @@ export class PingSources {
   }
 
   /**
-   * The pings for another member's host. If this host has no address on the link, there are two,
-   * because either can fail. The first goes from the link-local address to the all-nodes address,
-   * at the member's MAC, and needs IPv6. The second has a borrowed source, and the member's
-   * `rp_filter` may drop it.
+   * The pings to send to another member's host. One is enough if this host has an address on the
+   * link. Otherwise two kinds are sent, because either can fail. The first goes from the link-local
+   * address to the all-nodes address, at the member's MAC, and needs IPv6. The second has a
+   * borrowed source, and the member's `rp_filter` may drop it.
    */
   toHost(link: Link, host: Claim): readonly PingTarget[] {
     const own = ownAddress(link, host.address);

@@ -59,8 +59,9 @@ export class PoolInterfaces {
   readonly #routing: Pick<VipRouting, 'problem'> | undefined;
   /**
    * By address, the interface that the VIP's Service has chosen from its pool's `interfaces`. The
-   * constructor fills this last, so that one Service's choice cannot make the host refuse a whole
-   * pool.
+   * constructor fills this only after it has computed `refusedPools`, which it does by trying
+   * sample addresses of each pool. Otherwise one Service's choice of an unusable interface could
+   * make the host refuse the whole pool.
    */
   readonly #chosen: ReadonlyMap<string, string> = new Map();
   /**
@@ -188,7 +189,8 @@ export class PoolInterfaces {
   }
 
   /**
-   * The interface that is asked for; null means the one in the VIP's subnet.
+   * The interface that the configuration asks for, for this VIP. Null means whichever interface is
+   * in the VIP's subnet.
    *
    * A choice for this one address comes first, from agent.yaml or else from the Service. Next is
    * the pool's interface, and then a link in the VIP's subnet. The general `interface` in

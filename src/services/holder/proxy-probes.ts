@@ -11,7 +11,10 @@ const LOOPBACK_V6 = '::1';
 const HEALTH_PORT = 10_256;
 const METRICS_PORT = 10_249;
 const TIMEOUT_MS: Millis = 3_000;
-/** k3s serves the metrics of all its components on kube-proxy's port, which makes megabytes. */
+/**
+ * The timeout for reading metrics is longer, because k3s serves the metrics of all its components
+ * on kube-proxy's port, and that response has several megabytes.
+ */
 const METRICS_TIMEOUT_MS: Millis = 10_000;
 const metricPrefix = 'kubeproxy_';
 const MAX_BODY_CHARS = 512 * 1024;

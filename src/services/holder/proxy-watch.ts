@@ -26,7 +26,8 @@ const PROBE_EVERY_MS: Millis = 2_000;
 const RECHECK_MS: Millis = 30_000;
 const MAX_PORTS_PER_ROUND = 16;
 /**
- * A VIP is reported as unserved after this many probes without a local endpoint. A single one means
+ * After this many probes of a Service's `healthCheckNodePort` have found no local endpoint, the
+ * agent tells the leader that this node cannot serve the Service's VIP. A single such probe means
  * little, because Holdfast may learn of a new pod a moment before the proxy does.
  */
 const MISSES_TO_REPORT = 2;
@@ -75,7 +76,8 @@ export class ProxyWatch {
   #state: ClusterState = emptyState;
   #selfId: NodeId = '';
   /**
-   * Null while there is nothing to watch. {@link follow} replaces it, which ends the old probes.
+   * The results of the probes; null while there is nothing to watch. When the connection to
+   * Kubernetes changes, {@link follow} replaces this object, and the probes for the old one stop.
    */
   #evidence: Evidence | null = null;
   #isStopped = false;

@@ -16,8 +16,9 @@ import { ciliumInterface } from './proxy-watch.ts';
 import { UnusedHandovers } from './unused-handovers.ts';
 
 /**
- * After a VIP has left this host, its new holder forwards the old connections here. One report asks
- * the leader to extend, or to end, at most this many of these *handovers*.
+ * After a VIP has left this host, its new holder forwards the old connections here, which is called
+ * a *handover*. This host asks the leader to extend a handover that still has connections, and to
+ * end one that has none. One report lists at most this many VIPs for each of the two requests.
  */
 const RENEWALS_AT_ONCE = 64;
 
@@ -29,7 +30,10 @@ export interface ServiceProblem {
 
 export interface ReportFacts {
   readonly state: ClusterState;
-  /** This host's VIPs for which the other cluster of a shared pool answers at present. */
+  /**
+   * A second cluster on the link can serve the same pool. These are the VIPs that this host does
+   * not answer for at present, because that other cluster does.
+   */
   readonly standingBy: readonly string[];
   readonly responder: Pick<Responder, 'handovers' | 'egress'>;
   readonly links: readonly Link[];
@@ -55,9 +59,9 @@ export class VipReports {
     const { state, responder, links, egressRules: rules } = facts;
     const standingBy = facts.standingBy.slice(0, MAX_REFUSALS);
     const connected = this.#connections.poll(state, responder.handovers).slice(0, RENEWALS_AT_ONCE);
-    // A handover is unused if conntrack has none of its connections. Cilium keeps its connections
-    // elsewhere, and may serve them even where kube-proxy runs too, so conntrack then proves
-    // nothing.
+    // This host reports a handover as unused if conntrack has no connection to the VIP. With Cilium
+    // it reports none. Cilium keeps its connections outside conntrack, and may do so even where
+    // kube-proxy runs too, so an empty conntrack table proves nothing.
     const hasCilium = links.some(({ name }) => name === ciliumInterface);
     const unused = hasCilium
       ? []

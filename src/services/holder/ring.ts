@@ -16,7 +16,10 @@ export interface RingFacts {
   readonly owner: NodeId | null;
   /** Whether this host has adopted the VIP, and has since concluded that the owner is dead. */
   readonly isOwnerLost: boolean;
-  /** The most recent first. A host that has adopted the VIP from another also lists itself here. */
+  /**
+   * The VIP's former owners, the most recent first. If this host has adopted the VIP from another
+   * member, this host is in the list too.
+   */
   readonly formers: readonly NodeId[];
   /** Whether this host holds the VIP without an assignment. */
   readonly hasAdopted: boolean;

@@ -138,9 +138,10 @@ export class ServiceVips implements GrantHolder {
   }
 
   /**
-   * Whether the new responder is ready to replace the previous agent's. The egress rules are
-   * written only when all VIPs have been claimed. Each write replaces the previous agent's whole
-   * table, and would end the outgoing connections of any VIP that is still missing.
+   * Whether the new responder is ready to replace the previous agent's. This also writes the egress
+   * rules, the NAT rules by which pods connect out from their VIPs, but only when all VIPs have
+   * been claimed. A write replaces all of the previous agent's rules, so an earlier one would end
+   * the outgoing connections of the VIPs that are not claimed yet.
    */
   #isStaged(): boolean {
     if (this.#granted?.isClaiming() === true) return false;
@@ -218,7 +219,10 @@ export class ServiceVips implements GrantHolder {
     });
   }
 
-  /** Lists the sole VIPs on disk, for the next agent. During a takeover, the old list stays. */
+  /**
+   * Lists the sole VIPs on disk, for the next agent. While the previous agent's responder still
+   * serves sole VIPs, that agent's list is left unchanged.
+   */
   #record(sole: readonly string[]): Promise<void> | undefined {
     return this.#takeover.hasSoleVips() ? undefined : this.#deps.responders?.soleRecord?.set(sole);
   }
@@ -353,15 +357,19 @@ export class ServiceVips implements GrantHolder {
   }
 
   /**
-   * Call after {@link stop}. If this host has just given up a VIP with egress, a late UDP reply can
-   * recreate a conntrack entry that keeps the VIP as a pod's source. This deletes such entries,
-   * which takes a moment.
+   * Call after {@link stop}. With *egress*, pods connect out with a VIP as their source address. If
+   * this host has just given up such a VIP, a late UDP reply can recreate a conntrack entry that
+   * keeps the VIP as a pod's source. This deletes such entries, which takes a moment.
    */
   async sweepEgress(): Promise<void> {
     await this.#responder?.egress?.sweepDropped();
   }
 
-  /** Creates the parts that hold VIPs. Returns null if there is no pool, or if it is too early. */
+  /**
+   * Creates the parts that hold VIPs. Returns null if there is no pool, if the pause after an error
+   * has not ended, if the previous agent's responder must still stay, or if no responder can be
+   * loaded.
+   */
   #begin(): GrantedVips | null {
     const { clock } = this.#deps;
     if (this.#state.spec.pools === undefined && this.#assigned.length === 0) return null;
@@ -373,8 +381,9 @@ export class ServiceVips implements GrantHolder {
     // An earlier error may have left VIPs in the responder. Remove them before the fence opens
     // again.
     responder.arm([]);
-    // This throws while another program on an interface still runs ahead of the responder. Without
-    // the check, this host would accept VIPs after every retry, only to drop them again.
+    // This throws if another program's tc filter still keeps the responder from running first on an
+    // interface. Without the check, this host would accept VIPs each time that it starts afresh
+    // after that error, only to drop them again.
     responder.retryBlocked?.();
     const contain = (step: () => void): void => {
       if (this.#granted === granted) this.#contain(step);

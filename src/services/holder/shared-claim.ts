@@ -30,8 +30,9 @@ const FIRST_SILENT_ROUNDS = 2;
  */
 const PING_ROUNDS = 4;
 /**
- * The primary takes the VIP from a working standby only after it could forward for this many
- * rounds. When the primary's pods return, kube-proxy may need a second to write their rules.
+ * The primary takes the VIP from a working standby only after the primary's host has been able to
+ * forward traffic to pods for this many rounds in a row. When the primary's pods return, kube-proxy
+ * may need a second to write their rules.
  */
 const PREEMPT_ROUNDS = 5;
 /** A standby that holds the VIP announces it this often, so that the primary hears of it. */
@@ -53,7 +54,10 @@ export class SharedClaim {
    * claim-probes.ts, and cleared by {@link hear}.
    */
   isProbed = false;
-  /** 0 or 1, from this host's MAC; see the constructor. */
+  /**
+   * How many rounds this host waits in addition before a claim, so that two hosts do not keep
+   * claiming at the same moment. It is 0 or 1, depending on this host's MAC.
+   */
   readonly #extraRounds: number;
   /** The rounds since the other cluster was last heard. */
   #silentRounds = 0;
@@ -65,10 +69,10 @@ export class SharedClaim {
   #contestedRounds = 0;
 
   /**
-   * Two standbys that claim at the same moment both give way, and would then claim together again.
-   * So about half of all hosts wait one round longer.
-   *
-   * @param mac this host's MAC, which decides whether it is among those
+   * If both clusters are configured as standby and claim the VIP at the same moment, both give way,
+   * and would then claim together again. To break that tie, a host with an odd MAC waits one round
+   * longer.
+   * @param mac this host's MAC
    */
   constructor(role: SharedRole, mac = '00') {
     this.role = role;

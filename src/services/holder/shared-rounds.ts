@@ -38,8 +38,8 @@ export interface SharedRoundsDeps {
 export class SharedRounds {
   readonly #deps: SharedRoundsDeps;
   /**
-   * The shared VIPs. A round handles only the first 64 and moves them to the end, so that all take
-   * turns.
+   * The VIPs of shared pools, each with what this host has heard of the other cluster. A round
+   * handles only the first 64 and moves them to the end, so that all take turns.
    */
   readonly #claims = new Map<Entry, SharedClaim>();
   #timer: Timer | null = null;

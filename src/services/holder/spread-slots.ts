@@ -11,7 +11,8 @@ import { hashOf, scoreOf } from '../../base/rendezvous.ts';
 import type { Spread } from '../../cluster/state/services.ts';
 
 /**
- * Bounds the cache of scores. A cluster has fewer members, so only members that have left fill it.
+ * The scores of at most this many members are cached, and then the cache is emptied. No cluster has
+ * this many members at once, so the cache fills up only as members leave and new ones join.
  */
 const MAX_CACHED = 256;
 

@@ -51,8 +51,9 @@ const ROUND_MS: Millis = 200;
 const PASSIVE_ROUNDS = 2;
 /**
  * When a host's beacons end, the other members may have to probe it by ARP, and its replies count
- * against its switch port's ARP rate limit. So only the first few members, and the holders, probe
- * at once. Each other member waits one round for each place that it has in the list of members.
+ * against its switch port's ARP rate limit. So only this many members at the start of the member
+ * list, and those that hold a spread VIP, probe at once. The others wait according to their
+ * position in the list: a member with 6 others ahead of it waits 6 rounds.
  */
 const PROMPT_MEMBERS = 4;
 /**
@@ -65,8 +66,9 @@ const MAX_PREPARE_MS: Millis = 2_000;
  */
 const WARM_UP_MS: Millis = 2_000;
 /**
- * The responder misses the end of a connection that gets no FIN or reset. So at this interval, it
- * frees the connections that have been idle for as long, and that conntrack no longer has.
+ * The responder does not notice when a connection ends without a FIN or a reset. So at this
+ * interval, the agent removes from the responder's table each connection that has been idle for a
+ * whole interval, and that conntrack no longer has.
  */
 const IDLE_MS: Millis = 300_000;
 /** The responder is attached again this often, in case other software has removed it. */
@@ -117,8 +119,9 @@ interface Entry {
   readonly peers: SpreadLink;
   readonly startedAt: Millis;
   /**
-   * This host may have connections to the VIP from before, which a search must find. The kernel
-   * learns them from conntrack, once. The field goes from `unknown` through `loading` to `known`.
+   * Whether the responder has been told of the connections to the VIP that this host already had
+   * when spreading began. It needs them in order to keep their packets during a search. They are
+   * copied from conntrack once, while the field goes from `unknown` through `loading` to `known`.
    */
   existing: 'unknown' | 'loading' | 'known';
   /** For each host with a pod, the time from which it may get connections; see `WARM_UP_MS`. */
@@ -141,7 +144,8 @@ function canServe({ joinsAs }: Member): boolean {
  *
  * - A VIP has a plan in the kernel only after the kernel has been given this host's existing
  *   connections to the VIP, or the attempt has failed.
- * - A plan always has a node. If no other is usable, that node is this host.
+ * - A plan always names at least one node for new connections. If no node with a pod is usable, the
+ *   plan names this host.
  * - After {@link stop}, the kernel spreads no VIP.
  */
 export class Spreader {
@@ -161,8 +165,9 @@ export class Spreader {
   /** Set while such a pass runs. A pass yields after each VIP, so that other work can go on. */
   #isUpdating = false;
   /**
-   * The first round that ends after this time starts a pass. Each pass resets it to infinity, and
-   * lowers it again if a node is still warming up. 0 asks for a pass after the next round.
+   * When the plans must next be computed again; the first round that ends after this time starts a
+   * pass. Each pass resets the time to infinity, or to when a node with a new pod may first get
+   * connections (`WARM_UP_MS`). 0 asks for a pass after the next round.
    */
   #updateAt: Millis = Number.POSITIVE_INFINITY;
   /** When idle connections are next compared with conntrack; 0 before the first round. */
@@ -346,11 +351,13 @@ export class Spreader {
   }
 
   /**
-   * The ID by which a member's hash slots are computed: the first ID that its host had.
+   * The ID that decides which new connections are hashed to a member. It is the first member ID
+   * that the member's host had, so that the hash selects the same host after the ID has changed.
    *
-   * A speaker that is promoted to a voter gets a new member ID, and its agent restarts. A search
-   * cannot find the connections of several hosts without agents, so those connections survive only
-   * if their hash still selects the same host.
+   * That matters when a speaker is promoted to a voter, which changes its ID and restarts its
+   * agent. A host without an agent keeps every packet that a search sends it. So if several hosts
+   * have no agent, a search cannot tell which of them has a connection, and the connection survives
+   * only if its hash still selects the right host.
    */
   #hostOf(id: NodeId): NodeId {
     return hostIdOf(memberById(this.#state, id) ?? { id });

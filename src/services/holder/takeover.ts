@@ -27,12 +27,13 @@ const TAKEOVER_MS: Millis = 2_000;
 const POLL_MS: Millis = 20;
 /**
  * The cluster state may not show all of the previous agent's sole VIPs yet, because this agent is
- * still replaying the log. It waits this long for them, and then takes over only those that it
- * sees.
+ * still replaying the log. The agent waits this long for the missing VIPs to appear, and then takes
+ * over only those that the state shows.
  */
 const CATCH_UP_MS: Millis = 1_000;
 /**
- * The longest wait for any cluster state. None arrives if the last pool has been deleted meanwhile.
+ * How long a starting agent waits for its first cluster state, before it removes the old responder
+ * anyway. No state is passed to this code if the last pool was deleted while the agent was down.
  */
 const NO_STATE_MS: Millis = 30_000;
 const PROBE_MS: Millis = 50;
@@ -88,8 +89,9 @@ export function needsEbpf(error: unknown): string {
 /**
  * Invariants:
  *
- * - From {@link start} until the old responder is gone, {@link isDone} is false. The member then
- *   confirms no revocation to the leader, because the old responder may still answer for the VIP.
+ * - From {@link start} until the old responder is gone, {@link isDone} is false. If the leader
+ *   takes a VIP away meanwhile, this member does not confirm that it has released the VIP, because
+ *   the old responder may still answer for it.
  * - While the old responder serves sole VIPs, their list on disk stays unchanged. If this agent
  *   stops too, the next one can therefore take over in the same way.
  */
@@ -151,8 +153,9 @@ export class Takeover {
   }
 
   /**
-   * Waits for `TAKEOVER_MS` and one grant length. The length is read only after the first part,
-   * because the agent has no cluster state yet when it starts.
+   * Waits until the killed agent's VIPs have moved to other members, which takes up to
+   * `TAKEOVER_MS` plus one grant length. The grant length is read only after `TAKEOVER_MS` has
+   * passed, because it is in the cluster state, which a starting agent does not have yet.
    */
   #waitForMoves(): void {
     const { clock, state } = this.#deps;

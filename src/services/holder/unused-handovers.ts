@@ -36,8 +36,9 @@ export class UnusedHandovers {
   readonly #clock: Clock;
   readonly #selfId: NodeId;
   /**
-   * The VIPs that this agent has held since it started. For any other VIP, the record is from
-   * before the agent's start, so the host may have rebooted and lost the connections.
+   * The VIPs that this agent has held since it started. If this host is a former owner of a VIP
+   * that is not in this set, it held that VIP before the agent started. The host may then have
+   * rebooted since, and lost the VIP's connections.
    */
   readonly #held = new Set<string>();
   #services: ServiceState = noServices;
@@ -102,15 +103,18 @@ export class UnusedHandovers {
     const { localMembers, spread, egress } = this.#services.allocations.get(address) ?? {};
     const assignment = this.#services.assignments.get(address);
     const hasMoved = assignment?.revoked === false && assignment.owner !== this.#selfId;
-    // A spread VIP has no ring. A VIP with egress may have outgoing connections, which the check
-    // would miss, because it looks only for connections to the VIP.
+    // A spread VIP has no handover to end. With egress, pods make outgoing connections from the
+    // VIP. Those may still need the handover, but the conntrack check would miss them, because it
+    // looks only for connections to the VIP.
     if (!hasMoved || !localMembers || spread || egress) return false;
     return !localMembers.includes(this.#selfId) || !this.#held.has(address);
   }
 
   /**
-   * Checks conntrack for each candidate. Each check lists the whole table, so the pause until the
-   * next check is as long as the youngest candidate is old, which doubles it each time.
+   * Checks whether conntrack has a connection to each candidate VIP. A check lists the whole
+   * conntrack table, so the checks become rarer with time. The next pause equals the age of the
+   * newest candidate: a check at the age of 5 s is followed by checks at 10 s and 20 s, with pauses
+   * of at most a minute.
    */
   #check(table: Pick<HandoverTable, 'hasConnections'>): void {
     const now = this.#clock.now();
@@ -119,8 +123,8 @@ export class UnusedHandovers {
       const ageMs = now - candidate.since;
       if (!isRecent(candidate.record, this.#clock.wallNow())) this.#candidates.delete(address);
       pauseMs = Math.min(pauseMs, ageMs < SILENCE_GRACE_MS ? SILENCE_GRACE_MS - ageMs : ageMs);
-      // Just after the move, a router that has not learned of it may still send new connections
-      // here.
+      // Do not check a VIP that has only just moved. A router that has not learned of the move may
+      // still send new connections here, and those will need the handover.
       if (ageMs < SILENCE_GRACE_MS) continue;
       void table.hasConnections(address).then(
         (isOpen) => {

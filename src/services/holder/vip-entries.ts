@@ -29,15 +29,18 @@ const DEFER_MS: Millis = 5_000;
  * Invariants:
  *
  * - The responder answers for the VIP only in the phase `held`.
- * - `holdMode` is `exclusive` unless this host wants the VIP and its pool is a `keep` pool. It is
- *   `adopted` only while the basis is `adopted`.
+ * - `holdMode` is `exclusive`, so that the VIP ends with the grant, unless this host wants the VIP
+ *   and its pool is a `keep` pool. `holdMode` is `adopted` only while the basis is `adopted`.
  * - The responder treats the VIP as sole only while `isSole` and `wasClaimed` are both set.
  */
 export class Entry {
   readonly address: string;
   /** The VIP's pool and Services. Replaced from each new cluster state. */
   allocation: Allocation;
-  /** Null before the first event and after the last. Only {@link VipEntries.apply} changes it. */
+  /**
+   * The VIP's phase and basis. Null until this host first wants the VIP, and again once the VIP no
+   * longer concerns this host. Only {@link VipEntries.apply} changes it.
+   */
   state: VipState | null = null;
   /** Whether the VIP may outlast a grant, as the responder has been told. Set by HoldModes. */
   holdMode: HoldMode = 'exclusive';
@@ -63,7 +66,10 @@ export class Entry {
   isProbed = false;
   /** Why this host last refused the VIP, for `status`. Meaningful only while the VIP is refused. */
   reason = '';
-  /** After an address conflict or a kernel error, no probe of the VIP passes before this time. */
+  /**
+   * After an address conflict or a kernel error, this host goes on refusing the VIP until this
+   * time, even if a probe finds the address free.
+   */
   blockedUntil: Millis = 0;
   /** When this host last decided to take the VIP without a grant. Never cleared. */
   adoptedAt: Millis = Number.NEGATIVE_INFINITY;

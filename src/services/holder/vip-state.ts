@@ -20,7 +20,10 @@ export interface VipState {
     | 'unplaced'
     /** An ARP or NDP probe checks that no other device uses the address. */
     | 'probing'
-    /** The address is free, but the kernel cannot forward other hosts' connections to them yet. */
+    /**
+     * The address is free. Before this host answers, it sets up the forwarding of the connections
+     * that began on other hosts, which it would otherwise reset.
+     */
     | 'preparing'
     /** Two clusters share the VIP's pool, and the other cluster answers for the VIP at present. */
     | 'standing-by'
@@ -39,8 +42,9 @@ export interface VipState {
     /** The VIP is not assigned to this host, which holds it because no other host does. */
     | 'adopted'
     /**
-     * The leader has taken away a VIP that this host refused. The host goes on reporting its
-     * refusal until a probe passes. Otherwise the leader would assign the VIP to it again.
+     * This host refused the VIP, and the leader has therefore taken the assignment away. The host
+     * goes on reporting its refusal until a probe finds that it could hold the VIP. Otherwise the
+     * leader would assign the VIP to this host again.
      */
     | 'revoked';
 }
