@@ -33,7 +33,7 @@ export function documentOf(checks: readonly Check[]): DoctorDocument {
   return { apiVersion: 'holdfast/v1', verdict, checks };
 }
 
-/** One line per check, with its hint after a dash, and a summary at the end. */
+/** One line per check, with its hint after a colon, and a summary at the end. */
 export function doctorText({ checks }: DoctorDocument): string {
   const width = Math.max(...checks.map(({ name }) => name.length));
   const lines = checks.map(({ name, status, message, hint }) => {
