@@ -9,6 +9,7 @@ export const olderKubernetes = { services: 'v1.29.4', kubeadm: 'v1.31.4' } as co
 /** What all labs use. `KUBERNETES_VERSION=v1.32.3` selects another, also in the setup. */
 export const kubernetesVersion =
   process.env.KUBERNETES_VERSION?.replace(/^v?/, 'v') ?? newestKubernetes;
+export const kubernetesMinor = Number(kubernetesVersion.split('.')[1]);
 export const helmVersion = 'v4.2.0';
 
 export const kubernetesPrograms = [

@@ -4,6 +4,7 @@
  */
 import type { ServiceCheck } from '../../../src/cluster/service-probes.ts';
 import type { ServiceVipStatus } from '../../../src/cluster/status/document.ts';
+import { kubernetesMinor } from '../../kubernetes/binaries.ts';
 import { ApiServer } from './api-server.ts';
 import { asUnit } from './as-unit.ts';
 import type { Child } from './children.ts';
@@ -79,7 +80,8 @@ export class ProxiedCluster {
   }
 
   startProxy(host: Host): void {
-    const mode = host.name === 'n2' ? 'iptables' : 'nftables';
+    // Before Kubernetes 1.31, the nftables mode is alpha and switched off.
+    const mode = host.name === 'n2' || kubernetesMinor < 31 ? 'iptables' : 'nftables';
     this.proxies.set(host, startKubeProxy(this.api, host, [`--proxy-mode=${mode}`]));
   }
 

@@ -9,7 +9,7 @@ import type { ConnectedStatus } from '../../../src/cluster/kubernetes.ts';
 import { decodeState } from '../../../src/cluster/state/codec.ts';
 import { noServices, type ServiceState } from '../../../src/cluster/state/services.ts';
 import { withoutPools, withPools } from '../../../src/migration/cli/kubernetes/pool-edits.ts';
-import { kubernetesVersion } from '../../kubernetes/binaries.ts';
+import { kubernetesMinor } from '../../kubernetes/binaries.ts';
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { until, untilEqual } from '../harness/clock.ts';
@@ -21,7 +21,7 @@ import { must, run } from '../harness/shell.ts';
 import { selectByLabels } from './pool-selection.ts';
 
 /** The API server adds this to each address in a Service's status, from Kubernetes 1.30 on. */
-const defaultIpMode = Number(kubernetesVersion.split('.')[1]) >= 30 ? { ipMode: 'VIP' } : {};
+const defaultIpMode = kubernetesMinor >= 30 ? { ipMode: 'VIP' } : {};
 const services = '/api/v1/namespaces/default/services';
 
 async function stateOf(host: Host): Promise<ServiceState> {
