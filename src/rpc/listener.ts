@@ -22,9 +22,10 @@ import type { NodeTls } from './tls/material.ts';
 import { type Judgement, judgeClient, type MembershipLookup } from './tls/peer-identity.ts';
 
 /**
- * A slow host needs seconds for a TLS handshake. But the timeout must not be much longer: the
- * handshake gate lets one address start 5 handshakes per second, and lets all non-members together
- * have 32 in progress. One client that connects and sends nothing could then fill all 32 places.
+ * How long a TLS handshake may take. A slow host needs seconds, but the timeout must not be much
+ * longer than that. The rate limiter (`HandshakeGate`) lets one address start 5 handshakes per
+ * second, and lets all non-members together have 32 in progress. With a long timeout, one client
+ * that connects and sends nothing could fill all 32 places, and no other host could join.
  */
 const HANDSHAKE_TIMEOUT_MS: Millis = 4_000;
 
@@ -43,9 +44,9 @@ export interface ListenerOptions {
   readonly refusals: Refusals;
   readonly membershipOf: MembershipLookup;
   /**
-   * Confirms that this node is the leader, so that `membershipOf` knows every member that has been
-   * admitted. Resolves with the leader's backers: itself, and the members that can vote for no
-   * other leader.
+   * Confirms that this node is the leader. Only then is `membershipOf` sure to know every member
+   * that has been admitted. Resolves with the leader's backers, which are the leader itself and the
+   * members that currently cannot vote for another leader.
    */
   readonly confirmBackers?: (() => Promise<readonly string[]>) | undefined;
   readonly onMember: (socket: TLSSocket, judged: Extract<Judgement, { ok: true }>) => void;
@@ -145,8 +146,8 @@ function begin(handshake: {
     handshake.done();
     if (pending.get(key)?.succeed === succeed) pending.delete(key);
   };
-  // We hand connections to the TLS server ourselves, and it does not close such a connection when
-  // the handshake times out.
+  // We hand connections to the TLS server ourselves, and the server does not close such a
+  // connection when its handshake times out. So this timer closes it.
   const timer = handshake.clock.after(HANDSHAKE_TIMEOUT_MS, () => socket.destroy());
   pending.set(key, { succeed, fail: () => socket.destroy() });
   socket.once('close', succeed);
@@ -157,8 +158,9 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
     {
       ...options.tls.options,
       requestCert: true,
-      // `admit` verifies the client instead. Joiners have no certificate, and OpenSSL cannot check
-      // that a member has the key that the cluster has recorded for it.
+      // OpenSSL's verification is off, and `admit` verifies the client instead. Joiners have no
+      // certificate, and OpenSSL cannot check that a member has the key that the cluster has
+      // recorded for it.
       rejectUnauthorized: false,
       ALPNProtocols: [plainProtocol, 'h2', serversProtocol, bootstrapProtocol],
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
@@ -177,8 +179,8 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
   );
   server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
     const why = errorCode(error) ?? error.message;
-    // Port checks close before the handshake, and so does a peer that only tests whether this host
-    // is reachable. That is not worth a log line.
+    // A port check closes the connection before the handshake, and so does a peer that only tests
+    // whether this host is reachable. Both are harmless, so they are counted but not logged.
     if (why === 'ECONNRESET') options.refusals.count('hung-up');
     else options.refusals.note('handshake-failed', { from: socket.remoteAddress, why });
     pending.get(keyOf(socket))?.fail();
@@ -187,10 +189,11 @@ function tlsServer(options: ListenerOptions, pending: Pending): TlsServer {
 }
 
 /**
- * Refuses a client that is not a member in this node's state, although the cluster's CA has signed
- * its certificate. Either this node's state is behind, or the voters were rolled back to a time
- * before the client joined. Only a leader that a quorum has confirmed can tell which, so only such
- * a leader tells the client that it is unknown. Any other node just closes the connection.
+ * Refuses a client whose certificate the cluster's CA has signed, but which this node's state does
+ * not list as a member. Either this node's state is out of date, or the voters were rolled back to
+ * a time before the client joined. Only a leader that a quorum has confirmed can rule out that its
+ * own state is out of date. So only such a leader tells the client that it is unknown, and any
+ * other node just closes the connection.
  */
 async function refuseUnknown(socket: TLSSocket, options: ListenerOptions): Promise<void> {
   const certificate = socket.getPeerX509Certificate();

@@ -15,15 +15,15 @@ import { plainProtocol } from './raft/plain-stream.ts';
 import type { PeerIdentity } from './tls/peer-identity.ts';
 
 /**
- * The limit for one member. It needs three Raft streams and a few admin connections, and may have
- * stale ones from before a restart that keepalive has not detected yet. Above the limit, the oldest
- * connection is closed.
+ * How many connections one member may have to this node. A member needs three Raft streams and a
+ * few admin connections. After a restart, its old connections also count until TCP keepalive finds
+ * them dead. Above the limit, the oldest connection is closed.
  */
 const MAX_CONNECTIONS = 24;
 
 /**
- * There is a server for each member, and for each node that has a certificate from our CA but is
- * not in our state yet.
+ * The limit on gRPC servers. One is needed for each member, and one for each node that has a
+ * certificate from our CA but is not yet listed in our copy of the cluster's state.
  */
 const MAX_SERVERS = 192;
 

@@ -1,6 +1,7 @@
 /**
- * Assembles a node's RPC layer: the port for members and joiners, the Unix socket, the transport
- * and leader forwarding. It is constructed early, and started once the node can respond.
+ * Assembles a node's RPC layer: the TCP port for members and joiners, the local Unix socket, the
+ * Raft transport, and the forwarding of requests to the leader. The layer is constructed early, but
+ * is started only once the node can answer requests.
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
@@ -38,8 +39,8 @@ import {
 } from './tls/peer-identity.ts';
 
 /**
- * How many source addresses of members' connections are remembered. Like the advertised addresses,
- * they get the members' higher rate limit for handshakes.
+ * How many source addresses of members' connections are remembered. Handshakes from these addresses
+ * get the higher rate limit for members, as do those from the addresses that the members advertise.
  */
 const MAX_SEEN_ADDRESSES = 192;
 
@@ -54,7 +55,10 @@ export interface RpcOptions {
   /** Looks up a node ID in the current replicated state. */
   readonly membershipOf: MembershipLookup;
   readonly voterNames?: () => readonly string[];
-  /** The local handlers. A request that fails with `not-leader` is forwarded. */
+  /**
+   * This node's own handlers. If one fails with `not-leader`, the request is forwarded to the
+   * leader.
+   */
   readonly operations: Handlers;
   /** The handlers for requests that another member has forwarded here; see {@link Forwarder}. */
   readonly forwarded: Handlers;
@@ -77,9 +81,9 @@ export interface RpcOptions {
     backers: readonly NodeId[],
   ) => void;
   /**
-   * Confirms that this node is the leader, so that `membershipOf` knows every member that has been
-   * admitted. Resolves with the leader's backers: itself, and the members that can vote for no
-   * other leader.
+   * Confirms that this node is the leader. Only then is `membershipOf` sure to know every member
+   * that has been admitted. Resolves with the leader's backers, which are the leader itself and the
+   * members that currently cannot vote for another leader.
    */
   readonly confirmBackers?: () => Promise<readonly NodeId[]>;
   readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
@@ -89,8 +93,8 @@ export interface RpcOptions {
    */
   readonly onTimeAlarm: TimeAlarm;
   /**
-   * Another host was started from a copy of the disk of member `id`, and takes no part in the
-   * cluster. `where` has that host's addresses.
+   * Called when a host reports that it was started from a copy of the disk of member `id`. That
+   * host takes no part in the cluster. `where` has its addresses.
    */
   readonly onCopy?: (id: NodeId, where: string) => void;
   /**
@@ -240,7 +244,10 @@ export class Rpc {
     return { transport: this.#raft.counters(), refused: this.#refusals.totals() };
   }
 
-  /** Flushes pending messages, most importantly a lease release, then closes everything. */
+  /**
+   * Sends the pending messages, and then closes everything. The most important such message is the
+   * one that gives up the lease, because it lets the next holder take over without waiting.
+   */
   async close(): Promise<void> {
     await this.#local?.close();
     await this.#raft.close();
@@ -264,14 +271,16 @@ export class Rpc {
     this.#raft.setPeers(peers);
     this.#listener?.setMemberAddresses(this.#memberAddresses());
     // Close the connections of former members, but only after the caller has returned. Until then,
-    // `membershipOf` may still read the state from before this change of peers.
+    // `membershipOf` may still read the state from before this change of peers, in which they are
+    // members.
     this.#options.clock.after(0, () => this.#members.recheck((peer) => this.#isAdmitted(peer)));
   }
 
   #isAdmitted(peer: PeerIdentity): boolean {
     const membership = this.#options.membershipOf(peer.nodeId);
     if (membership.kind === 'member') return membership.publicKeyHash === peer.publicKeyHash;
-    // A removed member stays connected for a grace period, to learn of its removal.
+    // A removed member may stay connected for as long as Raft still lists it as a peer. That grace
+    // period lets the member learn of its removal.
     if (membership.kind === 'removed') return this.#peers.has(peer.nodeId);
     if (membership.needsEndorsement !== true) return true;
     return isEndorsedByVoter(peer, this.#tls.clusterId, this.#options.membershipOf);

@@ -9,8 +9,8 @@ import { sameBytes } from './raft/service.ts';
 export const forwardedKey = 'holdfast-forwarded';
 
 /**
- * The metadata key with which a host that was started from a copy of a member's data directory says
- * so. The value has that host's addresses.
+ * A host that was started from a copy of a member's data directory sets this metadata key, to tell
+ * the receiver that it is a copy. The value has that host's addresses.
  */
 export const copyKey = 'holdfast-copy';
 

@@ -1,7 +1,7 @@
 /**
- * Requests admission from a member. The joiner knows only the hash of the cluster CA's public key.
- * Before the token is sent, the server must present a CA with that hash and a node certificate
- * signed by it.
+ * Asks a member to admit this host to the cluster. The joining host knows only the hash of the
+ * cluster CA's public key. It sends its join token only after the member has presented a CA with
+ * that hash and a node certificate signed by that CA, so an impostor never gets the token.
  */
 import { createSecureContext } from 'node:tls';
 import { Client, type ServiceError } from '@grpc/grpc-js';
@@ -29,7 +29,10 @@ import { judgeByCaHash } from './judge.ts';
 const ANSWER_TIMEOUT_MS: Millis = 15_000;
 const CONNECT_TIMEOUT_MS: Millis = 3_000;
 
-/** A member that is rate-limiting non-members may accept a later attempt. */
+/**
+ * The request is tried several times, because a member that is rate-limiting non-members may accept
+ * a later attempt.
+ */
 const ATTEMPTS = 3;
 const PAUSE_MS: Millis = 700;
 
@@ -66,7 +69,8 @@ async function requestOnce(options: AdmissionOptions): Promise<AdmitResult> {
   const { address, caHash, clock } = options;
   const at = parseHostPort(address) ?? { host: '', port: 0 };
   const credentials = new TlsChannelCredentials({
-    // Only the peer's chain is verified, so the system trust store is not loaded.
+    // `judge` verifies the member's chain by the CA hash alone, so the system trust store is not
+    // needed and is not loaded.
     context: () => createSecureContext({ ca: [], minVersion: 'TLSv1.3' }),
     preflight: { at, timeoutMs: CONNECT_TIMEOUT_MS, clock },
     judge: (chain) => judgeByCaHash(chain, caHash, clock.wallNow()),

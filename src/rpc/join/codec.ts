@@ -1,4 +1,7 @@
-/** A join request and its reply on the wire, for the join service and the admin service. */
+/**
+ * Converts a join request and its reply to and from their wire format, for the join service and the
+ * admin service.
+ */
 import type { JoinReply, JoinRequest } from '../../../proto/gen/join.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { AdmitRequest, AdmitResult } from '../../cluster/operations.ts';

@@ -1,4 +1,7 @@
-/** Authenticates a member to a joiner or a worker, which knows only the hash of the CA's key. */
+/**
+ * Lets a joining host or a worker verify that it has reached a member of the right cluster. Such a
+ * client knows only the hash of the cluster CA's public key.
+ */
 import type { X509Certificate } from 'node:crypto';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';

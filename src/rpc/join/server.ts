@@ -1,7 +1,8 @@
 /**
- * The join service, for hosts without a certificate: one request on a short-lived connection. Any
- * member accepts it, and the leader decides. Invalid tokens are rate-limited per address, so that a
- * host that guesses cannot lock out others.
+ * The join service, which serves hosts that have no certificate yet. Each sends one request on a
+ * short-lived connection. Any member accepts the request, and the leader decides on it. Attempts
+ * with invalid tokens are rate-limited per address, so that a host that guesses tokens cannot lock
+ * out other hosts.
  */
 import type { TLSSocket } from 'node:tls';
 import {
@@ -25,7 +26,10 @@ import { fromJoinRequest, toJoinReply } from './codec.ts';
 /** How many joining hosts may be connected at once. */
 const MAX_CONNECTIONS = 32;
 
-/** Tolerates typos, and limits guessing to ten attempts per minute. */
+/**
+ * The rate limit for invalid join tokens from one address. The burst tolerates typos, and after
+ * that a host can guess only ten times per minute.
+ */
 const failedTokens = { burst: 10, perSecond: 1 / 6 };
 const MAX_ADDRESSES = 1_024;
 

@@ -37,7 +37,10 @@ export type WireableMessage = Exclude<Message, InstallSnapshot>;
 export type MessageClass = 'control' | 'log' | 'snapshot';
 
 export interface Invalid {
-  /** A reason code for counters: `malformed`, `newer-version`, `wrong-sender`, … */
+  /**
+   * Why the message was rejected, as a code under which rejections are counted: `malformed`,
+   * `newer-version`, `wrong-sender`, …
+   */
   readonly invalid: string;
 }
 
@@ -272,7 +275,8 @@ function decodeAppend(envelope: Envelope, wire: WireAppend): WireableMessage | I
     const type = entryTypes.get(entry.type);
     if (type === undefined) return { invalid: 'unknown-entry-type' };
     term = entry.term;
-    // A copy: a view would keep the whole received message alive for as long as the log.
+    // Copy the entry's data. A view into the receive buffer would keep the whole message in memory
+    // for as long as the entry stays in the log.
     entries.push({ index: entry.index, term, type, data: new Uint8Array(entry.data) });
   }
   if (term > envelope.term) return { invalid: 'bad-terms' };
@@ -287,8 +291,9 @@ const entryTypes: ReadonlyMap<number, Entry['type']> = new Map([
 ]);
 
 /**
- * No valid duration in a message, such as the time for which a voter promises not to elect another
- * leader, comes near a minute. The Raft core makes the finer checks.
+ * A message with a longer duration than this is rejected. No valid duration, such as the time for
+ * which a voter promises not to elect another leader, comes near a minute. The Raft core checks
+ * each duration more strictly.
  */
 const MAX_DURATION_MS = 60_000;
 
@@ -305,9 +310,10 @@ function isWord(text: string): boolean {
 }
 
 /**
- * A route rank counts the BGP sessions that a member lacks. A member must rank no worse as a VIP's
- * holder, and no better as its successor, than it currently does. Otherwise a VIP could move back
- * and forth between two members.
+ * A route rank counts the BGP sessions that a member lacks, so lower is better. A member reports
+ * three: its current rank, the rank that applies while it holds a VIP, and the rank that applies
+ * when it would take a VIP over. They must be ordered so as to favor the present holder. Otherwise
+ * a VIP could move back and forth between two members.
  */
 function isOrdered({ asHolder, current, asSuccessor }: RouteRank): boolean {
   return asHolder <= current && current <= asSuccessor;

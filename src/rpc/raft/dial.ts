@@ -10,7 +10,10 @@ import type { DialedStream, DialOptions } from './dialed-stream.ts';
 import { dialPlain } from './plain-stream.ts';
 import { addressKey, raftService, sameBytes } from './service.ts';
 
-/** For all channels: no proxy, no retries, no extra DNS lookups and no connection sharing. */
+/**
+ * The options of every gRPC channel. They turn off proxies, retries, extra DNS lookups and the
+ * sharing of connections between channels.
+ */
 export const channelOptions = {
   'grpc.use_local_subchannel_pool': 1,
   'grpc.enable_http_proxy': 0,

@@ -8,8 +8,8 @@ export interface DialOptions extends ExpectedMember {
   /** `host:port` at which the peer can reach us. */
   readonly advertise: string;
   /**
-   * Set if the previous attempt got no response. This attempt then gives up early unless the peer's
-   * host accepts a TCP connection quickly.
+   * Set if the previous attempt to connect got no response. This attempt then first checks that the
+   * peer's host accepts a TCP connection, and gives up early if the host does not do so quickly.
    */
   readonly preflight: boolean;
   /** The peer has accepted the stream, with these headers. */

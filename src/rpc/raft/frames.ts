@@ -1,6 +1,6 @@
 /**
- * Frames messages with a four-byte length prefix. For a heartbeat, gRPC's overhead would cost more
- * than the message itself.
+ * Frames messages with a four-byte length prefix. This replaces gRPC for heartbeats, where gRPC's
+ * overhead would cost more than the message itself.
  */
 
 const HEAD_BYTES = 4;
@@ -16,10 +16,13 @@ export function frameOf(message: Uint8Array): Buffer {
 export class FrameReader {
   readonly #maxBytes: number;
   readonly #onMessage: (message: Buffer) => void;
-  /** An incomplete frame. */
+  /** The start of a frame whose remaining bytes have not arrived yet. */
   #rest: Buffer | null = null;
 
-  /** @param onMessage receives a view, and must copy whatever it keeps */
+  /**
+   * @param onMessage receives each message as a view into the receive buffer, and must copy
+   *   whatever it keeps
+   */
   constructor(maxBytes: number, onMessage: (message: Buffer) => void) {
     this.#maxBytes = maxBytes;
     this.#onMessage = onMessage;

@@ -26,12 +26,15 @@ const SILENCE_MS: Millis = 1_000;
 const SILENCE_MESSAGES = 3;
 
 /**
- * The queue of the control stream holds a second and a half of heartbeats, which is also many times
- * what an election needs.
+ * How many messages the control stream may queue. That is a second and a half of heartbeats, and
+ * many more messages than an election needs.
  */
 const MAX_PENDING_CONTROL_MESSAGES = 32;
 
-/** Appends queued for a slow peer. The core limits them too, and resends dropped ones. */
+/**
+ * The limits on the append messages that are queued for a slow peer. Dropping further ones is safe,
+ * because the Raft core resends them. The core also has a limit of its own.
+ */
 const MAX_PENDING_LOG_BYTES = 2 * MAX_MESSAGE_BYTES;
 const MAX_PENDING_LOG_MESSAGES = 512;
 
@@ -82,7 +85,10 @@ export class PeerLink {
     return this.#control.open;
   }
 
-  /** Whether the peer's host refused the last attempt to connect, so no agent runs there. */
+  /**
+   * Whether the peer's host refused the last attempt to connect, which shows that the host is up
+   * but runs no agent.
+   */
   get isRefused(): boolean {
     return this.#isRefused && !this.connected;
   }
@@ -92,7 +98,7 @@ export class PeerLink {
     return this.#lastHeard;
   }
 
-  /** Sends or drops; never waits. */
+  /** Sends the message, or drops it if it cannot be sent now. Never waits. */
   send(message: Message): void {
     if (message.type === 'snapshot') this.#sendSnapshot(message);
     else if (message.type === 'append') this.#sendLog(encodeOpen(message, this.#log));
@@ -107,7 +113,10 @@ export class PeerLink {
     this.#unanswered = 0;
   }
 
-  /** Call when the peer has opened a stream to us. It can be reached again, so dial it at once. */
+  /**
+   * Call when the peer has opened a stream to us. That shows that the peer can be reached again, so
+   * any of our streams that is down dials at once.
+   */
   called(): void {
     this.#control.nudge();
     this.#log.nudge();
@@ -119,8 +128,9 @@ export class PeerLink {
   }
 
   /**
-   * @param expectsTraffic whether a lack of answers suggests a dead connection. It is false for a
-   *   message that only reports this node's log history, which usually gets no answer.
+   * @param expectsTraffic whether the peer should answer this message, so that a lack of answers
+   *   suggests a dead connection. It is false for a message that only reports this node's log
+   *   history, because such a message usually gets no answer.
    */
   #sendControl(bytes: Uint8Array | null, expectsTraffic: boolean): void {
     if (!this.#count('control', bytes, MAX_CONTROL_BYTES, this.#control) || !expectsTraffic) return;

@@ -30,8 +30,9 @@ const GREETING_TIMEOUT_MS: Millis = 2_000;
 const acceptance = frameOf(new Uint8Array(0));
 
 /**
- * What a server sends instead of the empty frame to a client that is not a member, and what each
- * notice says about that server. Releases before 0.10.0 know only `removed`.
+ * The notices with which a server refuses a client that is not a member. The server sends the key
+ * in place of the empty frame that accepts a client. The value explains the notice, and its "it" is
+ * the server. Releases before 0.10.0 know only `removed`.
  */
 const notices = {
   removed: 'it has removed this member',
@@ -42,7 +43,10 @@ export type MembershipNotice = keyof typeof notices;
 
 export class NotMemberError extends Error {
   readonly notice: MembershipNotice;
-  /** The leader that sent the notice, and the members that can vote for no other leader. */
+  /**
+   * The leader that sent the notice, and the members that could not vote for another leader at that
+   * time.
+   */
   readonly backers: readonly NodeId[];
 
   constructor(notice: MembershipNotice, backers: readonly NodeId[] = []) {
@@ -54,10 +58,12 @@ export class NotMemberError extends Error {
 
 /**
  * Tells a client that it is not a member, and closes the connection. The client's greeting is read
- * first, because closing with unread data would send a TCP reset.
+ * first, because closing with unread data would send a TCP reset, and the client might then miss
+ * the notice.
  *
- * @param backers this leader, and the members that can vote for no other. They follow in a second
- *   TLS record, because 0.10.0 recognizes a notice only if it is alone in the first record.
+ * @param backers this leader, and the members that currently cannot vote for another leader. The
+ *   list follows in a second TLS record, because release 0.10.0 recognizes a notice only if it is
+ *   alone in the first record.
  */
 export function refuseWith(
   notice: MembershipNotice,
@@ -119,7 +125,8 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
       end(refusal);
     } else if (stream.alpnProtocol === plainProtocol) {
       stream.write(frameOf(Buffer.from(advertise)));
-      // After an acceptance, the server sends nothing else on this connection.
+      // Only the server's first reply matters. It is either a notice that refuses us, or the
+      // acceptance, after which the server sends nothing else.
       stream.once('data', (reply: Buffer) => {
         notice = noticeIn(reply);
         if (notice === undefined) onOpen();
@@ -159,7 +166,7 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
 export interface PlainEvents {
   /** Receives the client's advertised address. */
   readonly onGreeting: (address: string) => void;
-  /** Receives a view, and must copy whatever it keeps. */
+  /** Receives each message as a view into the receive buffer, and must copy whatever it keeps. */
   readonly onMessage: (bytes: Buffer) => void;
   /** The client sent an oversized message, and was disconnected. */
   readonly onTooLong: () => void;

@@ -1,6 +1,7 @@
 /**
- * The three streams of raft.proto with their messages left as bytes: the codec decodes them,
- * because a decoder that throws inside gRPC would end the stream instead of being counted.
+ * Defines the three gRPC streams of raft.proto, with their messages left as bytes. codec.ts decodes
+ * them later. If gRPC decoded them, an invalid message would end the whole stream, instead of just
+ * being counted and dropped.
  */
 import { RaftService } from '../../../proto/gen/raft.ts';
 import type { MessageClass } from './codec.ts';

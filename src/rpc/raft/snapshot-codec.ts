@@ -1,7 +1,8 @@
 /**
- * Splits snapshots into chunks and reassembles them. The receiver buffers at most the size in the
- * header, which is itself limited. Any sender can resume an interrupted transfer: a snapshot is
- * identified by its log position, size and checksum.
+ * Splits snapshots into chunks and reassembles them. The receiver buffers no more than the size
+ * that the snapshot's header declares, and that size has a limit. A snapshot is identified by its
+ * log position, size and checksum, so any sender with the same snapshot can resume an interrupted
+ * transfer.
  */
 import { createHash, type Hash } from 'node:crypto';
 import { SnapshotChunk, type SnapshotHeader } from '../../../proto/gen/raft.ts';
@@ -94,7 +95,10 @@ export function* snapshotChunks(
   } while (offset < data.length);
 }
 
-/** Collects the chunks of one call, possibly resuming an earlier transfer. */
+/**
+ * Collects the chunks that arrive in one gRPC call, which may continue an earlier, interrupted
+ * transfer.
+ */
 export class SnapshotAssembler {
   readonly #route: Route;
   readonly #earlier: Unfinished | null;

@@ -8,8 +8,9 @@ import type { Route } from './codec.ts';
 import { SnapshotAssembler, type Unfinished } from './snapshot-codec.ts';
 
 /**
- * How long a partial snapshot is kept. A live sender retries sooner: it needs only to notice that
- * the transfer has stalled, and perhaps to wait for one election.
+ * How long a partial snapshot is kept so that its transfer can be resumed. A sender that is alive
+ * retries within this time, because it needs only to notice that the transfer has stalled, and
+ * perhaps to wait for one election.
  */
 const KEPT_MS: Millis = 30_000;
 
@@ -29,8 +30,9 @@ export class SnapshotInbox {
   }
 
   /**
-   * Starts receiving a snapshot. A peer sends one at a time, so an earlier call from it must be on
-   * a dead connection. That call is ended through its `abandon`, and its data is kept.
+   * Starts receiving a snapshot. A peer sends only one snapshot at a time, so if an earlier gRPC
+   * call from that peer is still open, its connection must be dead. The earlier call is ended
+   * through its `abandon`, and the data that it received is kept for resuming.
    */
   begin(route: Route, abandon: () => void): SnapshotAssembler {
     const former = this.#arriving.get(route.from);
@@ -46,7 +48,10 @@ export class SnapshotInbox {
     return assembler;
   }
 
-  /** @param settled the snapshot is complete, or not worth resuming */
+  /**
+   * @param settled true if the snapshot is complete or not worth resuming, so that its data need
+   *   not be kept
+   */
   ended(from: NodeId, assembler: SnapshotAssembler, settled: boolean): void {
     if (this.#arriving.get(from)?.assembler !== assembler) return;
     this.#arriving.delete(from);

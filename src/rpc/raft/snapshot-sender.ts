@@ -1,7 +1,7 @@
 /**
- * Sends snapshots to one peer, one at a time, each on its own connection. Chunks follow
- * backpressure, so a large snapshot neither fills memory nor delays heartbeats. Interrupted
- * transfers are resumed.
+ * Sends snapshots to one peer, one at a time, each on its own connection. A chunk is written only
+ * when the connection can take more, so a large snapshot neither fills memory nor delays
+ * heartbeats. Interrupted transfers are resumed.
  */
 import { createHash } from 'node:crypto';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
@@ -29,7 +29,7 @@ export interface SnapshotSenderOptions {
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
   #stream: DialedStream | null = null;
-  /** The snapshot in transit, from the call of `send` on. */
+  /** The snapshot that is being sent. It is set as soon as `send` is called. */
   #current: InstallSnapshot | null = null;
   #timer: Timer | null = null;
 

@@ -12,16 +12,17 @@ import type { DialedStream, DialOptions } from './dialed-stream.ts';
 const redialDelays: BackoffOptions = { firstMs: 50, maxMs: 500 };
 
 /**
- * The delay before the next attempt if a different node has answered at the peer's address. That
- * node limits the handshakes from each source address. Faster attempts would use up this host's
- * allowance, and keep this host from joining that node's cluster. If the real peer returns, it
- * connects to us, which ends the delay.
+ * The delay before the next attempt if a node other than our peer has answered at the peer's
+ * address. That other node may belong to a cluster that this host is about to join, and it limits
+ * the handshakes from each source address. Faster attempts would use up this host's allowance, so
+ * the join would fail. If our peer returns meanwhile, it connects to us, which ends the delay.
  */
 const OTHER_NODE_DELAY_MS: Millis = 10_000;
 
 /**
- * Covers TCP, TLS, HTTP/2 and the peer's acceptance. It doubles after each timeout; otherwise a
- * very slow host would spend all its time on handshakes that never finish.
+ * How long an attempt to open the stream may take, including TCP, TLS, HTTP/2 and the peer's
+ * acceptance. The limit doubles after each timeout. With a fixed limit, a very slow host would
+ * spend all its time on handshakes that never finish.
  */
 const OPEN_TIMEOUT_MS: Millis = 1_000;
 const MAX_OPEN_TIMEOUT_MS: Millis = 8_000;
@@ -29,7 +30,7 @@ const MAX_OPEN_TIMEOUT_MS: Millis = 8_000;
 /** A stream that stays open this long resets the backoff. */
 const PROVEN_AFTER_MS: Millis = 1_000;
 
-/** At a graceful end: how long the peer may take to acknowledge what was sent last. */
+/** How long `close` waits for the peer to acknowledge the last messages. */
 const CLOSE_GRACE_MS: Millis = 200;
 
 export interface StreamEvents extends Pick<DialOptions, 'onEnd' | 'preflight'> {
@@ -70,8 +71,9 @@ export class StreamLink {
   #preflightFirst = false;
   #openTimeoutMs = OPEN_TIMEOUT_MS;
   /**
-   * The stream that {@link redial} replaces, used until the new one is open. A slow peer is also
-   * slow to handshake, and an election cannot wait for that.
+   * The old stream, while {@link redial} replaces it. Messages go on using it until the new stream
+   * is open, because the peer may only be slow. Its handshake is then slow too, and the votes of an
+   * election cannot wait for that.
    */
   #former: DialedStream | null = null;
 
@@ -95,7 +97,7 @@ export class StreamLink {
     return this.#dials;
   }
 
-  /** Whether `bytes` were handed to the connection; false: dropped. */
+  /** Returns true if `bytes` were handed to the connection, and false if they were dropped. */
   send(bytes: Uint8Array): boolean {
     const way = this.#way;
     if (way === null) return false;
@@ -189,7 +191,8 @@ export class StreamLink {
     if (this.#state.kind !== 'dialling') return;
     const { stream, timer } = this.#state;
     timer.cancel();
-    // The last messages on the old connection may be lost.
+    // If this stream replaces an older one, report that the last messages on the older one may have
+    // been lost.
     if (this.#former !== null) this.#options.onLost();
     this.#forget();
     this.#preflightFirst = false;

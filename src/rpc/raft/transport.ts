@@ -50,7 +50,10 @@ export interface RaftTransportOptions {
   readonly membershipOf: MembershipLookup;
   /** Called synchronously for each message. */
   readonly deliver: (message: Message) => void;
-  /** A message to this peer was lost, so the core should probe its log again. */
+  /**
+   * Called when a message to this peer was lost. The Raft core should then find out again where the
+   * peer's log ends.
+   */
   readonly onUnreachable: (id: NodeId) => void;
   /** A stream to this peer broke, or an attempt to open one failed. */
   readonly onLinkFailure?: (id: NodeId) => void;
@@ -220,8 +223,9 @@ export class RaftTransport implements Transport {
   }
 
   /**
-   * The sender's role, which lets us refuse log entries and snapshots from a sender that may not
-   * send them before we decode them. The receiving node checks every message again.
+   * Returns the sender's role. With it, we can refuse log entries and snapshots from a sender that
+   * may not send them, without the work of decoding them. This is only an early filter: every
+   * message that is delivered is checked again.
    */
   #roleOf({ nodeId }: PeerIdentity): Role {
     const membership = this.#options.membershipOf(nodeId);
@@ -317,8 +321,9 @@ export class RaftTransport implements Transport {
     const guest = { id, address, publicKeyHash: peer.publicKeyHash };
     const link = this.#guests.get(id);
     if (samePeer(link?.peer, guest)) return;
-    // Keep the existing link, whose IP address came from the control stream. Replacing that address
-    // with a DNS name would cost a lookup on every dial.
+    // The guest's stream names it by a DNS name, but the existing link already has the IP address
+    // that came from its control stream. Keep that link, because a DNS name would cost a lookup on
+    // every dial.
     if (link !== undefined && hasDnsName(address)) return;
     void link?.close();
     this.#guests.delete(id);

@@ -138,8 +138,9 @@ export class StandbyLinks {
   }
 
   /**
-   * Failures and wrong clocks are ignored here, because the main thread's connections to the same
-   * peer report them.
+   * Opens the outbound connection to a peer. Connection failures, and certificates that seem
+   * invalid because a clock is wrong, are not reported here. The main thread's connections to the
+   * same peer already report both.
    */
   #dial(peer: PeerAddress): StreamLink {
     const { tls, clock, random } = this.#deps;

@@ -3,9 +3,9 @@
  * heartbeats while the main thread is stalled.
  *
  * These connections use the same port as all others between members, so the main thread accepts
- * them. A TLS session cannot move between threads. The caller therefore sends one byte, the
- * preamble, before the handshake. The listener then passes the connection to its standby thread,
- * which sends the same byte back.
+ * them. It must pass them on before the TLS handshake, because a TLS session cannot move between
+ * threads. The client therefore first sends one byte, the preamble. On seeing that byte, the
+ * listener passes the connection to its standby thread, which sends the same byte back.
  */
 import type { StandbyMessage } from '../../cluster/standby/renewer.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -25,7 +25,10 @@ export function encodeStandby(message: StandbyMessage): Buffer {
   return bytes;
 }
 
-/** Null for anything but a valid message. The sender is known from its certificate. */
+/**
+ * Decodes a message, or returns null if it is invalid. The message does not name its sender, so the
+ * caller takes `from` from the connection's certificate.
+ */
 export function decodeStandby(bytes: Buffer, from: NodeId, to: NodeId): StandbyMessage | null {
   const type = types[bytes[0] ?? -1];
   if (type === undefined || bytes.length !== MESSAGE_BYTES) return null;

@@ -21,7 +21,9 @@ export interface TlsChannelOptions {
   readonly context: () => SecureContext;
   readonly judge: JudgeServer;
   readonly tune?: (socket: Socket) => void;
-  /** Try a bare connection first, for this long at most. */
+  /**
+   * If set, a bare TCP connection to `at` must succeed within `timeoutMs` before grpc-js connects.
+   */
   readonly preflight: {
     readonly at: HostPort;
     readonly timeoutMs: Millis;
@@ -29,7 +31,10 @@ export interface TlsChannelOptions {
   } | null;
 }
 
-/** Credentials of one channel, which must not be shared: {@link abandon} ends what it opened. */
+/**
+ * The credentials of one gRPC channel. Channels must not share an instance, because {@link abandon}
+ * closes every socket that was opened with it.
+ */
 export class TlsChannelCredentials extends ChannelCredentials {
   readonly #options: TlsChannelOptions;
   readonly #sockets = new Set<Socket>();
@@ -42,7 +47,10 @@ export class TlsChannelCredentials extends ChannelCredentials {
     this.#options = options;
   }
 
-  /** Why the server was rejected, if it was. grpc-js reports that only as text. */
+  /**
+   * The error with which we rejected the server's certificate, or null. It is kept here because
+   * grpc-js passes on only the error's text.
+   */
   get refusal(): Error | null {
     return this.#refusal;
   }
@@ -124,7 +132,8 @@ export class TlsChannelCredentials extends ChannelCredentials {
 
   #track(socket: Socket): Socket {
     this.#sockets.add(socket);
-    // Other listeners report errors. This one prevents a crash after they have been removed.
+    // Other listeners report the socket's errors. This empty listener remains after those have been
+    // removed, because an error without any listener would crash the process.
     socket.on('error', () => undefined);
     socket.once('close', () => this.#sockets.delete(socket));
     return socket;

@@ -1,6 +1,7 @@
 /**
- * The client side of TLS between nodes. OpenSSL can neither pin a key nor tolerate a wrong clock,
- * so its verification is disabled, and the caller verifies the chain before sending any data.
+ * The client side of TLS between nodes. OpenSSL can neither require one particular key nor tolerate
+ * a wrong clock. So its verification is disabled, and the caller verifies the server's chain before
+ * sending any data.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
@@ -31,7 +32,10 @@ export interface ExpectedMember {
   readonly tls: NodeTls;
   readonly clock: Clock;
   readonly peer: PeerAddress;
-  /** The peer was accepted by its key, with a certificate outside its validity period. */
+  /**
+   * Called when the peer was accepted because it has the expected key, although its certificate is
+   * expired or not yet valid.
+   */
   readonly onTimeAlarm: TimeAlarm;
 }
 
@@ -46,7 +50,8 @@ export function judgeMember({ tls, clock, peer, onTimeAlarm }: ExpectedMember): 
     const expected = { nodeId: peer.id, publicKeyHash: peer.publicKeyHash };
     const judged = judgeServer(leaf, trust, expected);
     if (!judged.ok) {
-      // A host that is still joining has no node certificate, and may soon be this member.
+      // Report `OtherNodeError` only if the server has a node certificate. A server without one may
+      // be a host that is still joining, and that will soon be the expected member.
       const isNode = leaf !== undefined && inspectNodeCertificate(leaf) !== null;
       return isNode ? new OtherNodeError(judged.reason) : new Error(judged.reason);
     }
@@ -66,13 +71,14 @@ export function beginTls(
     secureContext,
     minVersion: 'TLSv1.3',
     ALPNProtocols: [...protocols],
-    // Verified by pinned key, cluster and node ID, instead of by host name and validity period.
+    // OpenSSL's checks of the host name and validity period are off. The caller instead checks the
+    // server's key, cluster ID and node ID.
     rejectUnauthorized: false,
     checkServerIdentity: () => undefined,
   });
 }
 
-/** Further certificates in a chain are ignored. */
+/** At most this many certificates of a chain are read. */
 const MAX_CHAIN = 8;
 
 export function chainOf(socket: TLSSocket): readonly X509Certificate[] {

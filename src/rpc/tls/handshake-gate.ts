@@ -27,8 +27,8 @@ export interface GateLimits {
 export const defaultGateLimits: GateLimits = {
   nonMember: { burst: 20, perSecond: 5 },
   nonMembers: { burst: 60, perSecond: 30 },
-  // The burst covers a member that has lost all its streams, and briefly dials up to three times
-  // every 50 ms.
+  // The burst is large enough for a member that has lost all three of its streams, and for a short
+  // time redials each of them every 50 ms.
   member: { burst: 120, perSecond: 40 },
   pendingNonMembers: 32,
   pendingMembers: 64,

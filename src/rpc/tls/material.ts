@@ -71,10 +71,12 @@ function optionsOf(
   material: Pick<TlsMaterial, 'certificate' | 'key' | 'caCertificate'>,
 ): SecureContextOptions {
   return {
-    // The chain includes the CA certificate, because a joiner knows only its hash.
+    // The chain includes the CA certificate, because a joining host knows only the CA's hash, and
+    // needs the certificate to verify this node.
     cert: `${material.certificate.trim()}\n${material.caCertificate.trim()}\n`,
     key: material.key,
-    // Without a list, Node would parse all of Mozilla's roots, which are never used.
+    // Without an explicit `ca`, Node would spend time parsing all of Mozilla's root certificates,
+    // which are never used.
     ca: material.caCertificate,
     minVersion: 'TLSv1.3',
   };

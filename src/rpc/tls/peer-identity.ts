@@ -31,8 +31,10 @@ export type MembershipStatus =
     }
   | { readonly kind: 'removed' }
   /**
-   * `needsEndorsement` is not set while members of older versions, which do not endorse, can admit
-   * new members. A valid certificate from the cluster's CA is then enough.
+   * The state does not list the node. If `needsEndorsement` is set, the node is accepted only with
+   * a voter's endorsement. The flag is unset while the cluster has members of older versions,
+   * because those admit new members without endorsing them. A valid certificate from the cluster's
+   * CA is then enough.
    */
   | { readonly kind: 'unknown'; readonly needsEndorsement?: boolean };
 
@@ -111,9 +113,9 @@ export function judgeServer(
 
 /**
  * Whether a current voter has endorsed the peer's key, directly or through a chain of endorsements.
- * An endorsement by a removed member does not count. That locks nobody out: if our state already
- * has the removal, it also has every member that the removed one admitted, and those need no
- * endorsement.
+ * An endorsement by a removed member does not count. That rule locks out no real member: a state
+ * that records the removal also lists every member that was admitted before it, and a listed member
+ * needs no endorsement.
  */
 export function isEndorsedByVoter(
   { nodeId: id, publicKeyHash, endorsement = '' }: PeerIdentity,

@@ -9,15 +9,15 @@ import type { AddressInUse, PoolAddress } from '../controller/protocol.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 /**
- * How long each of three rounds of probes waits for replies; RFC 5227 also sends three. A late
- * reply counts in a later round. The first round is short, so that a run of addresses in use is
- * skipped quickly.
+ * Addresses are probed in three rounds, as in RFC 5227, and each round waits this long for replies.
+ * A reply that misses its round still counts in a later one. The first round is short, so that many
+ * consecutive addresses that are in use can be skipped quickly.
  */
 const roundsMs: readonly Millis[] = [50, 250, 700];
 
 /**
- * An address that this host cannot probe counts as free, because the member that gets the VIP
- * probes the address again.
+ * Returns the addresses that must not be given to a Service. An address that this host cannot probe
+ * counts as free, because the member that gets the VIP probes the address again.
  */
 export async function findAddressesInUse(
   wire: Pick<AnnounceLink, 'probe'>,
@@ -33,7 +33,8 @@ export async function findAddressesInUse(
     if (subnet !== undefined)
       found.set(address, `is the network or broadcast address of ${subnet}`);
     const { interface: name, problem, isRouted } = places.place(address, pool);
-    // A router with proxy ARP would answer for a routed address.
+    // A routed address is not probed. A router with proxy ARP would answer for it, so it would
+    // wrongly seem to be in use.
     return problem !== null || isRouted ? null : name;
   });
   const probeLink = async (link: string, all: readonly string[]): Promise<void> => {

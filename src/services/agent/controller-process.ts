@@ -26,8 +26,9 @@ import {
 
 const DESCRIBE_TIMEOUT_MS: Millis = 2_000;
 /**
- * Long enough to update the status of several hundred Services, and shorter than the timeout of a
- * command that another member has forwarded to the leader.
+ * How long `withdraw` waits for the controller. That is long enough to update the status of several
+ * hundred Services. It is also short enough that a command which another member has forwarded to
+ * the leader does not time out meanwhile.
  */
 const WITHDRAW_TIMEOUT_MS: Millis = 5_000;
 
@@ -113,9 +114,9 @@ export class ControllerProcess {
   }
 
   /**
-   * Before a disconnect from Kubernetes, has the controller write into each Service's status
-   * conditions that the Service is not announced. Waits only for a limited time, so some may remain
-   * unchanged.
+   * Call before disconnecting from Kubernetes. It has the controller write into each Service's
+   * status conditions that the Service is not announced. The wait is limited, so some Services may
+   * keep their old conditions.
    */
   async withdraw(): Promise<void> {
     this.#withdrawal ??= Promise.withResolvers();
@@ -137,8 +138,9 @@ export class ControllerProcess {
   #syncOwners(): void {
     const [sent, now] = [this.#sentAssignments, this.#deps.assignments()];
     if (sent === now) return;
-    // While a VIP moves, its assignment is revoked, but names the old holder until the new
-    // assignment is made. The controller therefore sees one change of owner.
+    // While a VIP moves, its assignment is revoked, but still names the old holder until the new
+    // assignment is made. The controller therefore sees the owner change straight from the old
+    // holder to the new one, with no gap.
     const owners = [...new Set([...sent.keys(), ...now.keys()])]
       .filter((address) => sent.get(address)?.owner !== now.get(address)?.owner)
       .map((address) => [address, now.get(address)?.owner ?? null] as const);

@@ -42,13 +42,15 @@ import { isPort, validatePlans } from '../avoidance/validate.ts';
 const MEMBER_CHECK_MS: Millis = 100;
 const TICK_MS: Millis = 250;
 /**
- * How long a member follows a plan that the leader does not repeat. That is long enough for an
- * election, and for the new leader to probe the node itself.
+ * How long a member goes on following a plan after the leader last sent it. If the leader fails,
+ * the plan thus lasts through an election, and until the new leader has probed the dead node
+ * itself.
  */
 const PLAN_LIFE_MS: Millis = 8_000;
 /**
- * A member that has had no leader for this long probes the voters' nodes by itself. An election is
- * normally over by then, so the probes do not compete with it.
+ * A member that has had no leader for this long starts to probe the voters' nodes by itself,
+ * because the leader's node may be the dead one. An election is normally over by then, so the
+ * probes do not slow it down.
  */
 const LEADERLESS_MS: Millis = 250;
 /**
@@ -161,7 +163,10 @@ export class DeadNodes implements AvoidanceOperations {
     this.#clear();
   }
 
-  /** Call at each renewal of the lease. Notices a silent member without further wakeups. */
+  /**
+   * Checks whether a member has fallen silent. Call it at each renewal of the lease: the agent is
+   * awake then anyway, so the check needs no timer of its own.
+   */
   checkMembers(): void {
     const now = this.#deps.clock.now();
     if (this.#store.kubelets.length === 0 || now - this.#checkedAt < MEMBER_CHECK_MS) return;
@@ -227,8 +232,9 @@ export class DeadNodes implements AvoidanceOperations {
         ...(state === 'returning' && {
           remedy: 'wait for its kubelet, which takes up to a minute',
         }),
-        // A leader that has rebooted does not know that clients are still sent to its old pods, so
-        // the other members share their finding about the leader's node.
+        // Other members normally leave this finding to the leader, but they share it if it is about
+        // the leader's own node. A leader that has rebooted does not know that clients are still
+        // sent to its old pods.
         isShared: leader === selfId || leader === id,
       }),
     );
@@ -263,8 +269,9 @@ export class DeadNodes implements AvoidanceOperations {
     validatePlans(plans);
     this.#received = { plans, until: this.#deps.clock.now() + PLAN_LIFE_MS };
     this.#schedule();
-    // A member without an endpoint map cannot steer. It can only drop the first packet to each dead
-    // endpoint in the plans, which works only with kube-proxy's iptables or nftables rules.
+    // A member without an endpoint map knows no live pods to which it could steer connections. It
+    // can only drop a connection's first packet if that is sent to a dead endpoint, so that the
+    // client retries. That works only if kube-proxy uses iptables or nftables rules.
     const lacksMap = this.#store.map === null;
     const follows = lacksMap && this.#deps.proxyKind().kind === 'rules';
     return { problem: follows ? '' : this.#member.problem, lacksMap };
@@ -302,8 +309,9 @@ export class DeadNodes implements AvoidanceOperations {
   #update(): void {
     const view = this.#deps.node.view();
     const { state, selfId, quorum, role } = view;
-    // Clear everything only when a connection to Kubernetes has ended. A member that is catching up
-    // with the log can get the endpoint map before it has applied the entry with the connection.
+    // Clear everything only if the state had a connection to Kubernetes and has lost it. A state
+    // that never had one is no reason: a member that is catching up with the log can get the
+    // endpoint map before it has applied the entry that creates the connection.
     if (state.kubernetes === undefined && this.#wasConnected) this.#clear();
     this.#wasConnected = state.kubernetes !== undefined;
     if (state.kubernetes === undefined) return;
@@ -392,8 +400,8 @@ export class DeadNodes implements AvoidanceOperations {
    */
   #unheard(view: ClusterView, heard: readonly string[]): readonly MemberKubelet[] {
     const { selfId, ownTermApplied } = view;
-    // A leader that was only just elected has heard no member yet, so all would seem silent. It
-    // must also claim the VIPs first.
+    // A leader that was only just elected has heard no member yet, so all would seem silent. Report
+    // none for now, which also lets the leader claim the VIPs before it starts probing.
     if (!ownTermApplied) return [];
     return this.#store.kubelets.filter(
       ({ id }) => id !== selfId && (!heard.includes(id) || this.#deps.isStopping(id)),
@@ -410,15 +418,17 @@ export class DeadNodes implements AvoidanceOperations {
     const now = this.#deps.clock.now();
     const isLeaderless = map !== null && now - (this.#leaderlessSince ?? now) >= LEADERLESS_MS;
     const voters = isLeaderless ? state.members.filter(votes) : [];
-    // The kubelets come with the endpoint map. For a node that is not among them, nothing shows
-    // that a kubelet has ever listened on the plan's port, so the port is marked as assumed.
+    // Look up each planned node among the kubelets that came with the endpoint map. If the node is
+    // not among them, this member has no evidence that a kubelet has ever listened on the plan's
+    // port, so `isAssumed` is set.
     const planned = this.#received.plans.map(
       ({ node, address, port }) =>
         kubelets.find((it) => it.node === node) ?? { id: '', node, address, port, isAssumed: true },
     );
     return [
-      // While no controller updates the map, the leader may not know the nodes at all, and so names
-      // none. Keep probing those that this member has already found to be down.
+      // While no controller updates the endpoint map, the leader may not know the nodes at all, so
+      // its plans would name none. In that case, keep probing the nodes that this member has
+      // already found to be down.
       ...(map === null || isCurrent ? [] : this.#member.suspects.filter(isDown)).map(
         (it) => it.kubelet,
       ),
@@ -428,8 +438,8 @@ export class DeadNodes implements AvoidanceOperations {
   }
 
   /**
-   * The address and port of the agent on a kubelet's host. If no member is known on that host, its
-   * agent is assumed to use the same port number as this one.
+   * Returns the address and port of the Holdfast agent on a kubelet's host. If no member is known
+   * on that host, the port number of this host's agent is assumed.
    */
   #memberPort({ address }: Kubelet): Target {
     const { node, ipOf } = this.#deps;

@@ -35,15 +35,16 @@ export class Invitation {
     const voters = state.members.filter(({ role }) => role === 'voter' || role === 'learner');
     const peers = voters.map(({ address }) => address).join();
     const caHash = state.ca?.hash ?? this.#deps.caHash();
-    // The Secret must have the current cluster ID. Restoring a Holdfast backup gives the cluster a
-    // new ID, and a speaker pod deletes its data if that belongs to a cluster with any other ID.
+    // The Secret must have the current cluster ID, which changes when a Holdfast backup is
+    // restored. A speaker pod compares its stored data with the ID in the Secret, and deletes the
+    // data if it belongs to a different cluster.
     const facts = { clusterId: state.clusterId, peers, caHash };
     return { ...invitation, facts, nextToken: this.#next };
   }
 
   /**
-   * Makes valid the token that the controller has stored in the Secret, and revokes the earlier
-   * ones.
+   * Call once the controller has stored `token` in the Secret. From then on, speakers can join with
+   * that token, and no longer with the earlier ones.
    */
   async register(state: ClusterState, token: string): Promise<void> {
     const invitation = invitationOf(state);

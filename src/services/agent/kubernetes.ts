@@ -49,9 +49,9 @@ import { VipWatch, type VipWatchDeps } from './vip-watch.ts';
 
 const MAX_REQUEST_CHARS = 64 * 1024;
 /**
- * How often the controller's configuration is refreshed while it can change without an `onView`
- * event. For example, which members the control-plane VIP cannot spare depends on which are
- * reachable.
+ * Parts of the controller's configuration can change without an `onView` event, so they are
+ * refreshed at this interval. One example is the list of members without which the control-plane
+ * VIP would fail, which depends on who is reachable at the moment.
  */
 const NEEDED_REFRESH_MS = 500;
 const noToken = 'the leader has no token; start the other voters, or connect again';
@@ -190,8 +190,8 @@ export class Kubernetes implements KubernetesOperations {
     }
     await this.#write(async () => {
       const { state, selfId } = this.#deps.node.view();
-      // A witness is the leader only until it has handed that role to a voter, and must not store
-      // the token.
+      // A witness can be the leader for a moment, until it has handed that role to a voter. It must
+      // not store the Kubernetes token, so it refuses the request as if it were not the leader.
       if (memberById(state, selfId)?.joinsAs !== 'voter') throw notLeader(state, null);
       const known =
         state.kubernetes?.caCertificate === settings.caCertificate ? state.kubernetes : undefined;
@@ -206,8 +206,9 @@ export class Kubernetes implements KubernetesOperations {
         ...(memberNodes && { memberNodes }),
         ...(peerHosts && { peerHosts }),
       });
-      // The health checks get their own token only if all members support it. A leader of an older
-      // version would renew only the controller's token, and let this one expire.
+      // The health checks get their own token only if all members support that. If a member of an
+      // older version became the leader, it would renew only the controller's token, and let the
+      // health checks' token expire.
       const isShared = clusterSupports(state, 'probe-token');
       this.#tokens.set({ ...settings, id }, { token, ...(isShared && { probeToken }) });
       this.#update();
@@ -301,7 +302,10 @@ export class Kubernetes implements KubernetesOperations {
     });
   }
 
-  /** Names the term and connection for which a controller should run here; null for none. */
+  /**
+   * Returns a key for the Raft term and the Kubernetes connection for which a controller should run
+   * on this host, or null if none should run.
+   */
   #tenure(): string | null {
     const { state, term, ownTermApplied } = this.#deps.node.view();
     if (this.#unsubscribe === null || !ownTermApplied || state.kubernetes === undefined)
@@ -341,9 +345,10 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   /**
-   * Whether the controller's configuration can change while the cluster view does not. Two parts of
-   * it come from the members' replies to heartbeats: the members that `kubectl drain` must wait
-   * for, and the reason why a VIP has no holder.
+   * Whether the controller's configuration can change while the cluster view stays the same, so
+   * that it must be refreshed on a timer. Two parts of the configuration come from the members'
+   * replies to heartbeats: the members that `kubectl drain` must wait for, and the reason why a VIP
+   * has no holder.
    */
   #changesWithoutView(): boolean {
     const { node, unserved } = this.#deps;

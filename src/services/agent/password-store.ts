@@ -19,9 +19,10 @@ import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { storedPasswordPath, storedPasswordsFolder } from '../../config/bgp-password.ts';
 
 /**
- * The delay before passwords that the state does not name are deleted. A password that was just
- * stored is not named until its version is committed, and a starting agent first replays older
- * states.
+ * A stored password is deleted if the replicated state does not refer to its version, but only
+ * after this delay. The delay protects two kinds of password that are still needed: one that was
+ * just stored and whose version is not committed yet, and one that is missing from the older states
+ * that a starting agent replays.
  */
 const PRUNE_AFTER_MS: Millis = 30_000;
 
@@ -71,8 +72,8 @@ export class PasswordStore {
   }
 
   /**
-   * On the leader: stores a password and returns its version. That is `current` if the password is
-   * already stored under that version.
+   * On the leader: stores a password and returns its version. If the same password is already
+   * stored under the version `current`, nothing is written and `current` is returned.
    */
   async store(password: string, current: string | undefined): Promise<string> {
     if (current !== undefined && (await this.#read(current)) === password) return current;
@@ -149,7 +150,8 @@ export class PasswordStore {
   async #prune(): Promise<void> {
     const { folder, node } = this.#deps;
     const { state, selfId, quorum } = node.view();
-    // Without a quorum, this member may not have applied the newest version yet.
+    // Without a quorum, this member's state may be out of date, and may not yet refer to a password
+    // that is needed. So delete nothing now.
     if (!quorum) return this.#pruneLater();
     if (!existsSync(storedPasswordsFolder(folder))) return;
     const kept = versionsFor(state, selfId);

@@ -64,8 +64,9 @@ export class KubernetesResources {
   async commit({ pools: listed, peers: wanted, passwords }: ResourcesChange): Promise<void> {
     const { node } = this.#deps;
     const current = resourcesOf(node.view().state.spec);
-    // A deleted AddressPool stays in the state while Services use it, until an operator releases
-    // it. If that has happened since the controller made this list, the pool must not come back.
+    // The pool of a deleted AddressPool stays in the cluster's state while Services use it, until
+    // an operator releases it. The operator may have done so after the controller made this list.
+    // So keep a deleted pool only if the state still has it, or the list would bring it back.
     const pools = listed.filter(
       (it) => !it.deleted || current.pools.some(({ name }) => name === it.name),
     );

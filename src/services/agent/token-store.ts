@@ -37,8 +37,9 @@ interface Stored {
   /** The health checks' own token, and the CA of the API servers to which they may send it. */
   readonly probe?: { readonly token: string; readonly caCertificate: string };
   /**
-   * The applied log index when the token was stored. A restarting agent replays older states, which
-   * lack the connection to Kubernetes. States before this index must not make it delete the token.
+   * The Raft log index that had been applied when the token was stored. A restarting agent replays
+   * older states, which may lack the connection to Kubernetes. That would look like a disconnect,
+   * so a state from before this index never causes the token to be deleted.
    */
   readonly appliedIndex: number;
 }
@@ -59,7 +60,10 @@ export class TokenStore {
   readonly #probeFiles: ProbePaths;
   #stored: Stored | null = null;
   #written: Stored | null = null;
-  /** Set from scheduling a step until the step has ended. */
+  /**
+   * Set from the moment when a step is scheduled until that step has ended, so that only one step
+   * runs at a time.
+   */
   #timer: Timer | null = null;
   readonly #retry = new Backoff({ firstMs: 50, maxMs: 10_000 });
   #isStopped = false;
@@ -81,7 +85,10 @@ export class TokenStore {
     }
   }
 
-  /** Possibly not the newest token of the connection: an older one works until it expires. */
+  /**
+   * Returns the stored token for this connection to Kubernetes, or null. It may not be the newest
+   * token, but an older one works until it expires.
+   */
   tokenOf({ id }: KubernetesConnection): string | null {
     return this.#stored?.connectionId === id ? this.#stored.token : null;
   }

@@ -14,8 +14,9 @@ import { openVipsOf } from '../controller/vip-services.ts';
 
 const ROUND_MS: Millis = 2_000;
 /**
- * A port is failing after this many failed probes in a row. That gives kube-proxy time to set up a
- * new Service, and means that both probing members, which take turns, have tried.
+ * A port counts as failing after this many failed probes in a row. Waiting that long gives
+ * kube-proxy time to set up a new Service. Two members take turns to probe, so it also means that
+ * both have failed to reach the port.
  */
 const MISSES_TO_FAIL = 3;
 const PROBERS = 2;
@@ -42,7 +43,7 @@ export class VipWatch {
     this.#onRound = onRound;
   }
 
-  /** Call after each change of the state, and after each round. */
+  /** Call after each change of the cluster's state, and after each round of probes. */
   update(hasController: boolean): void {
     const { clock, node } = this.#deps;
     if (hasController && hasVipServices(node.view().state.spec)) {

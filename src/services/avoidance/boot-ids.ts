@@ -24,7 +24,10 @@ export class BootIds {
     return [...this.#current].map(([id, bootId]) => ({ id, bootId }));
   }
 
-  /** Undefined unless the member has reported to this term's leader since it was last silent. */
+  /**
+   * Returns the member's boot ID if the member has reported it to the leader of `term`, and has not
+   * been silent since. Otherwise the host may have rebooted unnoticed, and the result is undefined.
+   */
   current(id: string, term: number): string | undefined {
     return (term === this.#term && this.#current.get(id)) || undefined;
   }

@@ -1,16 +1,23 @@
 /**
- * Gets a second opinion on the nodes that the leader cannot reach. Marking a node's pods as not
- * ready and resetting their connections both end connections, so the leader's own probes are not
- * enough for that. A node is confirmed as dead while another member fails to reach it too, and no
- * member that is asked succeeds.
+ * Gets a second opinion on the nodes that the leader cannot reach. Holdfast may mark a dead node's
+ * pods as not ready, or reset the connections to them. Either would cut off clients if the node
+ * were in fact alive, so the leader's own probes are not enough evidence. A node counts as
+ * confirmed dead while at least one other member fails to reach it too, and none of the members
+ * that are asked can reach it.
  */
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Kubelet, MemberKubelet } from '../../cluster/avoidance.ts';
 
-/** If the leader hears no other voter, it asks speakers: two, in case one gives no answer. */
+/**
+ * If the leader hears no other voter, it asks speakers for the second opinion. It asks two, in case
+ * one does not answer.
+ */
 const MAX_SPEAKERS = 2;
-/** A member that takes longer, including its connection setup, gives no evidence. */
+/**
+ * How long a member has to reply, including the time to connect to it. A missing reply counts
+ * neither for nor against the node.
+ */
 const REPLY_TIMEOUT_MS: Millis = 2_000;
 const PAUSE_MS: Millis = 500;
 
@@ -28,14 +35,17 @@ export interface ConfirmationsDeps {
 
 export class Confirmations {
   readonly #deps: ConfirmationsDeps;
-  /** For each node that other members are being asked about, since when it has been confirmed. */
+  /**
+   * The nodes about which other members are being asked, each with the time since which it has been
+   * confirmed dead, or null.
+   */
   readonly #inquiries = new Map<string, { confirmedAt: Millis | null }>();
 
   constructor(deps: ConfirmationsDeps) {
     this.#deps = deps;
   }
 
-  /** The nodes that have been confirmed for at least this long. */
+  /** The nodes that have been confirmed dead for at least `forMs`. */
   confirmed(forMs: Millis = 0): string[] {
     const latest = this.#deps.clock.now() - forMs;
     return [...this.#inquiries]
@@ -43,7 +53,10 @@ export class Confirmations {
       .sort();
   }
 
-  /** @param kubelets of the silent members that the leader cannot reach */
+  /**
+   * @param kubelets the kubelets of the silent members whose hosts the leader's own probes cannot
+   *   reach
+   */
   setUnreachable(kubelets: readonly MemberKubelet[]): void {
     for (const node of this.#inquiries.keys())
       if (!kubelets.some((it) => it.node === node)) this.#inquiries.delete(node);

@@ -33,8 +33,9 @@ export interface CoordinatorInput {
   /** The nodes whose established connections may be reset. */
   readonly resetNodes: readonly string[];
   /**
-   * Whether `--mark-dead-pods` is set. If so, the connections to all pods of `resetNodes` are
-   * reset. Otherwise only those to the endpoints that Kubernetes has withdrawn are.
+   * Whether `--mark-dead-pods` is set. With that flag, the connections to all pods on `resetNodes`
+   * are reset. Without it, connections are reset only if Kubernetes has already withdrawn their
+   * endpoint from its Service.
    */
   readonly marksPods: boolean;
   /** The other members that the leader hears. */
@@ -54,8 +55,8 @@ export class Coordinator {
   readonly #deps: CoordinatorDeps;
   #plans: readonly NodePlan[] = [];
   /**
-   * By node name, for each member that has been sent plans and not yet the empty list that ends
-   * them.
+   * The state of sending plans to each member, by node name. A member has an entry from its first
+   * plan until it is sent an empty list, which tells it that no node is down any more.
    */
   readonly #deliveries = new Map<string, Delivery>();
 
@@ -63,7 +64,10 @@ export class Coordinator {
     this.#deps = deps;
   }
 
-  /** The same array for as long as nothing changes. */
+  /**
+   * The current plans. The same array is returned until they change, so callers can compare by
+   * identity.
+   */
   get plans(): readonly NodePlan[] {
     return this.#plans;
   }
@@ -76,7 +80,10 @@ export class Coordinator {
     return problems.sort()[0] ?? '';
   }
 
-  /** Call at each change of the input, and several times a second while there are suspects. */
+  /**
+   * Call at each change of the input, and several times a second while any node is suspected of
+   * being dead.
+   */
   update({ suspects, resetNodes, marksPods, members }: CoordinatorInput): void {
     const share = Math.floor(MAX_PLAN_ITEMS / Math.max(1, resetNodes.length));
     const plans = suspects.filter(isDown).flatMap((suspect): NodePlan | [] => {
@@ -98,7 +105,10 @@ export class Coordinator {
     for (const { id, node } of members) this.#deliver(id, node);
   }
 
-  /** The plans stay on the members until they expire, so that the next leader can renew them. */
+  /**
+   * Stops sending plans, but does not cancel them. The members follow them until they expire, so
+   * the next leader can renew them without a gap.
+   */
   stop(): void {
     this.#plans = [];
     this.#deliveries.clear();
@@ -128,8 +138,9 @@ export class Coordinator {
         delivery.failures = 0;
         finish(problem, REPEAT_MS);
       },
-      // The first two failures are not reported. A member refuses a new leader until it has heard
-      // of that leader, which takes only a moment.
+      // The first two failures are not reported, because they are normal after an election. A
+      // member refuses plans from a new leader until it has heard of that leader, which takes only
+      // a moment.
       (error: unknown) => {
         delivery.failures++;
         finish(delivery.failures > 2 ? describeError(error) : '', RETRY_MS);

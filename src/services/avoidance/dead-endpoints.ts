@@ -1,8 +1,8 @@
 /**
- * Remembers the endpoints that went down with their node. The current endpoint map, which lists
- * what Kubernetes considers ready, is not enough for that. kube-proxy may go on using an endpoint
- * that has left the map. And a node that has rebooted is listed with its old pods until its kubelet
- * reports. Pure.
+ * Remembers the endpoints that went down with their node, so that they can be avoided. The current
+ * endpoint map, which lists what Kubernetes considers ready, cannot tell that by itself, for two
+ * reasons. kube-proxy may go on using an endpoint that has left the map. And after a node has
+ * rebooted, the map lists its old pods as ready until its kubelet reports. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -10,15 +10,17 @@ import type { Work } from '../../base/slices.ts';
 import type { Endpoint, EndpointMap, Pod, Route } from './endpoint-map.ts';
 
 /**
- * How long a dead endpoint is still avoided after it has left the map. A kube-proxy whose API
- * server has died needs 45 s to notice that. After other recent failures, client-go then backs off
- * for up to 60 s before it lists the endpoints again.
+ * How long a dead endpoint is still avoided after it has left the map. This must cover the time for
+ * which kube-proxy may still use the endpoint. If kube-proxy's API server has died too, kube-proxy
+ * needs 45 s to notice that. If it has had other failures recently, its client library then waits
+ * up to 60 s more before it lists the endpoints again.
  */
 export const LINGER_MS: Millis = 120_000;
 /**
- * How long connections are reset to an address that a rebooted pod has left. That is enough to
- * prompt idle clients to send a packet, which gets the reset. It must not be much longer: a pod
- * that belongs to no Service may get the address, and the map would not show that.
+ * When a pod gets a new address after its node's reboot, connections to its old address are reset
+ * for this long. That is enough time to prompt idle clients to send a packet, which gets the reset.
+ * The time must not be much longer, because a pod that belongs to no Service may get the old
+ * address. The map would not show that pod, so its connections would be reset too.
  */
 const VACATED_MS: Millis = 5_000;
 
@@ -31,13 +33,16 @@ export interface DeadEndpoint extends Endpoint {
   readonly pod: Pod | undefined;
   /** When it left the map; null while it is listed. */
   readonly removedAt: Millis | null;
-  /** When its pod got another address, as after a reboot. Its connections are lost for certain. */
+  /**
+   * When the endpoint's pod got another address, as happens after a reboot. From then on, the
+   * connections to this endpoint are certainly lost.
+   */
   readonly vacatedAt?: Millis | undefined;
 }
 
 export interface Suspects {
   readonly down: readonly string[];
-  /** The nodes that were down, and may have lost their pods. */
+  /** The nodes that were down and answer again. They may have lost their pods meanwhile. */
   readonly returning: readonly string[];
 }
 
@@ -98,6 +103,7 @@ export function* deadEndpoints(
       vacatedAt: isVacated(it) ? (it.vacatedAt ?? now) : undefined,
     }));
   yield;
-  // A new pod may have the address while the old one is still listed.
+  // Leave out the addresses that a live endpoint has. A new pod may have got a dead pod's address
+  // while the dead pod is still listed, and the new pod must not be avoided.
   return [...listed.values(), ...removed].filter((it) => !live.has(keyOf(it.route, it)));
 }

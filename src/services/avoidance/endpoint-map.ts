@@ -10,12 +10,15 @@ import { ipFamily } from '../../base/ip.ts';
 import { fairShare, namespaceOf } from './fair-share.ts';
 import { portKey, type ServiceSummary, type SliceSummary } from './summaries.ts';
 
-/** The limit for the map as uncompressed JSON. Parsing more would stall an agent. */
+/** The maximum size of the map as uncompressed JSON. Parsing a larger map would stall an agent. */
 export const MAX_MAP_BYTES = 4 * 1024 * 1024;
 /** The Services' share of the map. The remaining 256 KiB are for the nodes' addresses. */
 const MAX_SERVICES_BYTES = MAX_MAP_BYTES - 256 * 1024;
 const MAX_SERVICE_BYTES = 512 * 1024;
-/** Upper bounds of each record's JSON, without its names and addresses. */
+/**
+ * For estimating the map's size: the most bytes that each kind of record takes in JSON, not
+ * counting its names and addresses.
+ */
 const overheadBytes = { route: 180, endpoint: 40, pod: 100 };
 
 export interface Endpoint {
@@ -53,16 +56,23 @@ export interface Route {
 /** A pod of any Service, ready or not, that has its own address. */
 export interface Pod {
   readonly address: string;
-  /** Null if several pods have the address: a new one has it, and the old one is still listed. */
+  /**
+   * The pod's node. It is null if several pods are listed with this address, which happens when a
+   * new pod has got the address and the old pod is still listed.
+   */
   readonly node: string | null;
   readonly id: string;
   readonly services: readonly string[];
   /**
-   * The pod counts as an ingress controller, which connects to pods' own addresses. Its connections
-   * to a dead pod may be redirected to a live one.
+   * Set if the pod counts as an ingress controller, which connects directly to other pods'
+   * addresses instead of through a Service. Its connections to a dead pod may be redirected to a
+   * live one.
    */
   readonly isIngress?: true;
-  /** The pod is interchangeable with the other pods of its Services that have this flag. */
+  /**
+   * Set if the pod is interchangeable with the other pods of its Services that have this flag, so
+   * that a connection for one of them may be redirected to another.
+   */
   readonly isReplica?: true;
 }
 
@@ -137,7 +147,10 @@ export function withNodes(slice: SliceSummary, hosts: MapInput['hosts']): SliceS
   return { ...slice, endpoints };
 }
 
-/** An upper bound of a Service's bytes in the map. It is found without building the routes. */
+/**
+ * Returns the most bytes that a Service can take in the map, without the work of building its
+ * routes.
+ */
 function sizeOf(
   key: string,
   service: ServiceSummary | undefined,

@@ -1,6 +1,6 @@
 /**
- * Keeps in the kernel the nftables rules with which this member avoids dead nodes. The rules expire
- * there, and so are renewed regularly.
+ * Installs the nftables rules with which this member avoids dead nodes. The rules expire in the
+ * kernel, so they are renewed regularly for as long as they are needed.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -15,7 +15,10 @@ export const RULE_LIFE_MS: Millis = 6_000;
 const MAX_NAME_CHARS = 253;
 
 export interface AvoidanceKernel {
-  /** Replaces the rules, or renews them if they are the same object. Calls do not overlap. */
+  /**
+   * Installs `rules` in place of the present ones. If `rules` is the same object as in the last
+   * call, only their lifetime is renewed. Calls never overlap.
+   */
   apply(rules: Rules, lifeMs: Millis): Promise<void>;
   remove(): Promise<void>;
 }

@@ -1,13 +1,17 @@
-/** Divides a budget among namespaces, so that a large one cannot displace the others. Pure. */
+/**
+ * Divides a size budget among the Services of all namespaces, so that a large namespace cannot
+ * crowd out the other namespaces. Pure.
+ */
 
 export function namespaceOf(service: string): string {
   return service.slice(0, service.indexOf('/'));
 }
 
 /**
- * The Services that fit. The namespace that has used least goes next, with its smallest Service.
+ * Returns the Services that fit into the budget. They are admitted one at a time: the namespace
+ * that has used the least so far adds its smallest remaining Service.
  *
- * @param costs by `namespace/name`
+ * @param costs how much of the budget each Service needs, by `namespace/name`
  */
 export function fairShare(costs: ReadonlyMap<string, number>, budget: number): Set<string> {
   const used = new Map<string, number>();
