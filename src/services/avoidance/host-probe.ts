@@ -1,16 +1,20 @@
 /**
- * Probes a node at two TCP ports, its kubelet's and its agent's, since a firewall may hide either.
+ * Probes whether a node is alive. It tries two TCP ports, the kubelet's and the Holdfast agent's,
+ * because a firewall may hide either one.
  */
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import type { MemberKubelet, Target } from '../../cluster/avoidance.ts';
 
 /**
- * How long a node has to answer a probe. New connections avoid a node that is slower. But if it
- * answers within twice this time, its pods are not marked as not ready, and its connections are not
- * reset.
+ * How long a node has to answer a probe. If it takes longer, new connections avoid it. Marking its
+ * pods as not ready and resetting its connections need stronger evidence, and happen only if the
+ * node does not answer within twice this time.
  */
 export const ATTEMPT_MS: Millis = 400;
-/** One lost packet must not make a node unreachable. */
+/**
+ * A node is probed this many times before it counts as unreachable, so that one lost packet is not
+ * enough.
+ */
 export const ATTEMPTS = 2;
 
 /** The outcome of a TCP handshake. An ICMP error from a router or a firewall counts as `silent`. */
@@ -22,12 +26,16 @@ export interface ProbeDeps {
 }
 
 /**
- * `refusing`: the kernel runs, but neither the kubelet nor the agent does. `partial`: only one of
- * the two is running, which does not harm the pods.
+ * What a probe found. `up`: both the kubelet and the agent run. `partial`: only one of them runs,
+ * which does not harm the pods. `refusing`: the host's kernel answers, but neither of them runs.
+ * `unreachable`: nothing answers.
  */
 export type HostCondition = 'up' | 'partial' | 'refusing' | 'unreachable';
 
-/** @param isStopping whether the agent is known to stop, although its port may still accept */
+/**
+ * @param isStopping whether the node's agent is known to be shutting down, even though its port may
+ *   still accept connections
+ */
 export async function probeHost(
   { clock, connect }: ProbeDeps,
   kubelet: Target & Pick<MemberKubelet, 'isAssumed'>,
@@ -38,7 +46,8 @@ export async function probeHost(
   const endsAt = clock.now() + waitMs;
   const answers = await Promise.all([kubelet, member].map((it) => connect(it, waitMs)));
   if (answers.every((it) => it === 'silent')) {
-    // An immediate error must not shorten the time for which the node has to be unreachable.
+    // The connection attempts may have failed at once, for example with an ICMP error. Wait out the
+    // full time anyway, so that a node is not declared unreachable sooner than after a timeout.
     await sleep(clock, Math.max(0, endsAt - clock.now()));
     return 'unreachable';
   }
@@ -48,9 +57,9 @@ export async function probeHost(
 }
 
 /**
- * Whether the host answers at all, for a member that is asked to confirm that a node is dead. A
- * confirmation can end connections, so the first attempt stays open during the second, and a late
- * reply to it still counts.
+ * Whether the host answers at all. A member calls this when the leader asks it to confirm that a
+ * node is dead. A wrong confirmation can end working connections, so a slow host gets extra time:
+ * the first attempt stays open during the second, and a late reply to it still counts.
  */
 export async function reachesHost(
   deps: ProbeDeps,

@@ -1,6 +1,8 @@
 /**
- * The endpoint map as compressed JSON. Agents only store and forward these bytes, and decode them
- * when a node has died, so the churn of pods costs the thread that renews the lease very little.
+ * Encodes the endpoint map, which lists each Service's endpoints and their nodes, as compressed
+ * JSON. Agents normally only store and forward these bytes, and decode them when a node has died.
+ * So frequent changes of pods take very little time from the agent's main thread, which must renew
+ * the lease.
  */
 import { deflateSync, inflateSync } from 'node:zlib';
 import { type EndpointMap, MAX_MAP_BYTES } from './endpoint-map.ts';

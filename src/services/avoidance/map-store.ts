@@ -19,7 +19,10 @@ import { ATTEMPT_MS, type ProbeDeps } from './host-probe.ts';
 
 /** An unchanged map is sent this often. */
 const RESEND_MS: Millis = 60_000;
-/** A copy that has not been repeated for this long has missed an update. */
+/**
+ * The leader sends the map at least every `RESEND_MS`. If none has arrived for this long, this
+ * member has missed an update.
+ */
 const OVERDUE_MS: Millis = RESEND_MS + 10_000;
 /**
  * The shortest pause between two sends to one member, which bounds the traffic while pods change
@@ -29,7 +32,9 @@ const MIN_PAUSE_MS: Millis = 1_000;
 const SENDS_PER_TURN = 8;
 const API_PROBE_MS: Millis = 2_000;
 const MAX_API_SERVERS = 8;
-/** The age stops here, so that it fits into the field of the message that carries it. */
+/**
+ * The copy's age is capped at this value, so that it fits into its field in the leader's message.
+ */
 const MAX_AGE_MS: Millis = 2 ** 31;
 
 type Copy = Omit<SharedEndpoints, 'nodeId'>;
@@ -39,7 +44,7 @@ export interface MapStoreDeps extends ProbeDeps {
 }
 
 interface Sent {
-  /** Null if sending has failed. */
+  /** The revision of the map that was sent; null if sending has failed. */
   revision: number | null;
   readonly at: Millis;
   isPending: boolean;
@@ -77,7 +82,9 @@ export class MapStore {
     return this.#kubelets;
   }
 
-  /** Whether a controller's changes reach this copy. */
+  /**
+   * Whether this copy is being kept up to date, that is, whether a controller's changes reach it.
+   */
   get isCurrent(): boolean {
     return this.#isCurrent;
   }
@@ -122,15 +129,17 @@ export class MapStore {
     this.#source = ageMs === 0 ? { term, until: this.#deps.clock.now() + OVERDUE_MS } : null;
     if (this.#map !== null && ageMs > this.#ageMs) return;
     this.#kubelets = kubelets;
-    // A copy, because the bytes are a view of a larger buffer.
+    // Copy the bytes, because they are a view of a larger buffer, which would otherwise stay in
+    // memory.
     this.#store(Uint8Array.from(map), ageMs);
   }
 
   /**
-   * Updates the age. Call whenever `term` may have changed, and before reading the age.
+   * Updates the copy's age. Call it whenever `term` may have changed, and before reading the age.
    *
-   * @param term the term of the leader that this member hears; null if there is none, or if this
-   *   member is the leader and its controller cannot reach the API
+   * @param term the Raft term of the leader that this member hears. Pass null if there is no
+   *   leader, and also if this member is the leader but its controller cannot reach the Kubernetes
+   *   API.
    */
   follow(term: number | null): void {
     const now = this.#deps.clock.now();

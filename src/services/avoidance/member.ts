@@ -30,7 +30,7 @@ export interface AvoidingMemberDeps
     Omit<NodeWatchDeps, 'isFrozen' | 'hasReported'> {
   readonly store: MapStore;
   readonly proxyKind: () => Omit<LocalProxy, 'settings'>;
-  /** Never rejects. */
+  /** Reads the settings of the kube-proxy on this node. The promise never rejects. */
   readonly proxySettings: (nodeAddress: string) => Promise<LocalProxy['settings']>;
 }
 
@@ -42,8 +42,8 @@ export interface Situation {
   readonly self: MemberKubelet | undefined;
   readonly avoids: boolean;
   /**
-   * Further API servers to probe. The endpoint map lists API servers too, but one that shuts down
-   * is removed from it.
+   * API servers to probe in addition to those in the endpoint map. The map's own list is not
+   * enough, because an API server that shuts down is removed from it.
    */
   readonly apiServers: readonly Target[];
 }
@@ -74,7 +74,7 @@ export class AvoidingMember {
     this.#orphans = new Orphans(deps);
   }
 
-  /** The same array for as long as nothing changes. */
+  /** The nodes that are suspected of being dead. The same array is returned until they change. */
   get suspects(): readonly Suspect[] {
     return this.#outcome.suspects;
   }
@@ -90,8 +90,8 @@ export class AvoidingMember {
     if (self !== undefined) this.#orphans.check(store.map, self.node);
     this.#watch.setSilent(silent, isCorroborated);
     const verdicts = this.#watch.verdicts();
-    // Read kube-proxy's settings while the probes still run. Steering needs those settings, and
-    // should work from the first rules on.
+    // Start reading kube-proxy's settings now, while the silent nodes are still being probed.
+    // Steering needs those settings, so the very first rules can then already steer.
     if (silent.length + verdicts.length > 0) this.#readProxy(avoids ? self : undefined);
     if (verdicts.length === 0) this.#dropPlan();
     else if (!this.#isPlanning) void this.#plan({ verdicts, self, proxy: this.#proxy, avoids });
@@ -109,14 +109,16 @@ export class AvoidingMember {
       const plan = plans.find(({ node }) => isDown(suspect) && node === suspect.kubelet.node);
       const { resetPods = suspect.vacated, resetHosts = [] } =
         suspect.state === 'unreachable' && plan ? plan : {};
-      // Without an endpoint map, use the leader's list of what to avoid. A leader of 0.7.0 sends no
-      // map to speakers.
+      // A member without an endpoint map cannot work out what to avoid, so it uses the list in the
+      // leader's plan. This happens on speakers if the leader runs release 0.7.0, which sends them
+      // no map.
       const avoided = this.#deps.store.map === null ? (plan?.avoided ?? []) : suspect.avoided;
       return { ...suspect.kubelet, avoided: hasProxy ? avoided : [], resetPods, resetHosts };
     });
     const { steered, hairpins } = hasProxy ? outcome : noOutcome;
     const rules = { ...mergePlans(own), steered, hairpins };
-    // Rules linger for the old pods of a node that is back, but that node is no longer avoided.
+    // List the nodes that are being avoided. A node that is back and has reported its pods is not
+    // among them, even though the rules for its old pods stay for a while.
     const nodes = outcome.suspects.flatMap((it, at) =>
       own[at]?.avoided.length && (isDown(it) || it.affectsClients) ? it.kubelet.node : [],
     );
@@ -136,8 +138,8 @@ export class AvoidingMember {
   }
 
   /**
-   * Plans in short slices of time, because a large plan would otherwise delay the renewal of the
-   * lease.
+   * Works out the rules in short slices of time. Computing a large plan in one go would block the
+   * thread, and delay the renewal of the lease.
    */
   async #plan(input: PlannerInput): Promise<void> {
     const { clock, log, store, onChange } = this.#deps;
@@ -164,8 +166,9 @@ export class AvoidingMember {
     if (self === undefined || this.#proxy.kind === 'none') return;
     this.#proxyReadAt = clock.now();
     void proxySettings(self.address).then((settings) => {
-      // If the settings cannot be read now, keep those that were read a moment ago. A kube-proxy
-      // that restarts during the outage leaves its rules as they are.
+      // If kube-proxy's settings cannot be read now, keep those that were read a moment ago.
+      // kube-proxy may only be restarting, and its rules stay in the kernel meanwhile, so the old
+      // settings still describe them.
       if (settings === null && sinceMs < 2 * PROXY_REFRESH_MS) return;
       this.#proxy = { ...this.#proxy, settings };
       onChange();

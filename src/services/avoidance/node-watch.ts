@@ -1,27 +1,29 @@
 /**
- * One member's verdict on the nodes whose members are silent. Silence alone proves nothing: an
- * agent may be stopped while the pods serve. So each member probes such a node itself, and does not
- * treat it as down merely because the leader says so.
+ * Decides, for this member, whether the nodes of silent members are down. A member's silence alone
+ * proves nothing, because its agent may be stopped while the node's pods still serve. So each
+ * member probes such a node itself, and does not treat it as down merely because the leader says
+ * so.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
 import { ATTEMPT_MS, ATTEMPTS, type HostCondition } from './host-probe.ts';
 
 /**
- * A node that is alive is probed frequently for this long after its agent falls silent, because a
- * host that shuts down stops its kubelet soon after its agent.
+ * After a node's agent falls silent, the node is probed frequently for this long, even if it
+ * answers. The host may be shutting down, and then its kubelet stops soon after its agent.
  */
 const FREQUENT_FOR_MS: Millis = 30_000;
 /** How long a returning node's kubelet may take to report its pods. */
 export const RETURN_TIMEOUT_MS: Millis = 60_000;
 /**
- * The pause between probes after `FREQUENT_FOR_MS`. It is long because a live kubelet logs each
- * probe, and the agent on its node may stay stopped for a long time.
+ * The pause between probes once `FREQUENT_FOR_MS` has passed. The agent on a live node may stay
+ * stopped for a long time, and the kubelet logs each probe, so a short pause would flood that log.
  */
 const SLOW_PAUSE_MS: Millis = 3_000;
 /**
- * A node that still fails its probes counts as down for this long after its member was last
- * reported as silent. That gives a new leader time to probe the node and report it again.
+ * A node counts as down only while its member is reported as silent, and those reports stop when
+ * the leader changes. So a node that still fails its probes stays down for this long after the last
+ * report. That gives the new leader time to probe the node and report it again.
  */
 const KEEP_VERDICT_MS: Millis = 4_000;
 
@@ -36,8 +38,9 @@ export interface NodeWatchDeps {
   /** Whether a returning node's kubelet has reported its pods. */
   readonly hasReported: (node: string) => boolean;
   /**
-   * A member's last known boot ID, and the one that it has reported since it was last silent. If
-   * the two are equal across an outage, its host has not rebooted.
+   * `lastBootId` returns the last boot ID known for a member. `currentBootId` returns an ID only if
+   * the member has reported it since it was last silent. If the current ID equals the last one from
+   * before an outage, the host has not rebooted.
    */
   readonly lastBootId: (id: string) => string | undefined;
   readonly currentBootId: (id: string) => string | undefined;
@@ -144,7 +147,8 @@ export class NodeWatch {
       const isProven = condition === 'refusing' || entry.misses >= this.#missesNeeded;
       const staysDown = isDown(entry) && now - entry.silentAt < KEEP_VERDICT_MS;
       const goesDown = !isDown(entry) && isSilent && isProven;
-      // An earlier reboot no longer matters once the node's endpoints are current.
+      // The node goes down now. If Kubernetes' list of its endpoints was up to date, any earlier
+      // reboot no longer matters, so start afresh from the present boot ID.
       const wasCurrent = entry.state === 'alive' || this.#deps.hasReported(entry.kubelet.node);
       if (goesDown && wasCurrent) {
         entry.bootId = this.#deps.lastBootId(entry.kubelet.id);
@@ -162,8 +166,8 @@ export class NodeWatch {
     if (returnsPartly) entry.mayHaveRebooted = true;
     const cannotReport = entry.mayHaveRebooted && this.#deps.isFrozen();
     if (cannotReport) entry.downAt = now;
-    // After this timeout, the node's kubelet has reported its pods, or Kubernetes has given up on
-    // it.
+    // After this timeout, the node needs no more special treatment: either its kubelet has reported
+    // its pods, or Kubernetes itself has marked the node as not ready.
     const isOverdue = now - entry.downAt >= RETURN_TIMEOUT_MS;
     const hasSameBoot =
       !isSilent &&

@@ -16,8 +16,8 @@ import type { EndpointMap } from './endpoint-map.ts';
 import { decodeMap } from './map-codec.ts';
 
 /**
- * How long the search is repeated. Well within this time, a client closes its idle connections to
- * an address that no pod has.
+ * For how long after the first search it may be repeated. No later search is needed, because by
+ * then a client has long closed its idle connections to an address that no pod has.
  */
 const WATCH_MS: Millis = 10 * 60_000;
 
@@ -36,8 +36,9 @@ export class Orphans {
   #checked: Uint8Array | null = null;
   #isSweeping = false;
   /**
-   * The original destinations of translated connections that no pod has at present. The search is
-   * repeated when a pod gets one of them. Null before the first search.
+   * The addresses that translated connections were originally sent to, and that no pod has at
+   * present. The search is repeated when a new pod gets one of these addresses. Null before the
+   * first search.
    */
   #unassigned: ReadonlySet<string> | null = null;
   #until = Number.POSITIVE_INFINITY;
@@ -46,7 +47,10 @@ export class Orphans {
     this.#deps = deps;
   }
 
-  /** Call whenever the map may have changed. Normally only the first map costs anything. */
+  /**
+   * Call whenever the endpoint map may have changed. This is cheap, because normally only the first
+   * map causes a search.
+   */
   check(map: Uint8Array | null, node: string): void {
     const { clock, log } = this.#deps;
     const isDone = this.#unassigned?.size === 0 || clock.now() > this.#until;

@@ -106,8 +106,10 @@ export function* planAvoidance(input: PlanInput): Work<Plan> {
     for (const { node, address: endpoint, zones = [] } of dead) {
       const outcome = nodes.get(node);
       if (!isSteered) outcome?.unsteered.add(service);
-      // If the dead endpoint's zone has no live one, kube-proxy would choose a dead one again after
-      // each drop. Only the addresses that are steered for all clients are then covered.
+      // With topology-aware routing, kube-proxy chooses only within a zone. If the dead endpoint's
+      // zone has no live endpoint, dropping packets would not help, because kube-proxy would choose
+      // a dead one again. In that case, add drop rules only for the Service addresses at which all
+      // clients are steered.
       const covered = coversZones(live, zones) ? all : own.filter((it) => it.sources === null);
       if (covered.length < all.length) outcome?.kept.add(service);
       for (const { address, port } of covered)
@@ -135,9 +137,9 @@ function affectedRoutes({ map, dead, returning }: PlanInput): Work<(Affected | [
     const own = byRoute.get(routeKey(route));
     if (own === undefined) return [];
     const strict = without(route, own);
-    // In a rolling reboot, the only other pods may be on a node that has just come back, and whose
-    // kubelet has not reported yet. Such a pod may be gone, but is better than one on a node that
-    // is down.
+    // In a rolling reboot, the Service's only other pods may be on a node that has just come back,
+    // and whose kubelet has not reported yet. Those pods may no longer exist, but they are a better
+    // choice than pods on a node that is down. So if no other endpoint is left, count them as live.
     const certain = own.filter((it) => it.removedAt !== null || !returning.includes(it.node));
     return strict.live.length > 0 || certain.length === 0 ? strict : without(route, certain);
   });
@@ -154,7 +156,10 @@ function costOf({ route, dead, live }: Affected, hosts: readonly string[]): numb
   return steering + dead.length * (entries(route, hosts).length + 1);
 }
 
-/** Where clients reach the route on a node with these addresses. */
+/**
+ * Returns the addresses and ports at which clients reach this Service port, on a node whose own
+ * addresses are `hosts`.
+ */
 function entries({ addresses, port, nodePort }: Route, hosts: readonly string[]): Target[] {
   const family = ipFamily(addresses[0] ?? '');
   return [
@@ -166,14 +171,17 @@ function entries({ addresses, port, nodePort }: Route, hosts: readonly string[])
 }
 
 /**
- * Whether kube-proxy has a live endpoint to choose in each of the zones. It ignores zones unless
- * every endpoint has some, so an endpoint without zones counts for all of them.
+ * Whether kube-proxy has a live endpoint to choose in each of the zones. kube-proxy ignores zones
+ * altogether if any endpoint lacks them, so a live endpoint without zones counts for every zone.
  */
 function coversZones(live: readonly Endpoint[], zones: readonly string[]): boolean {
   return zones.every((zone) => live.some((it) => it.zones?.includes(zone) ?? true));
 }
 
-/** External IPs are left to kube-proxy, because several Services can claim the same one. */
+/**
+ * Returns the steering rules for one Service port. External IPs get none, and are left to
+ * kube-proxy, because several Services can claim the same external IP.
+ */
 function steeringOf(
   route: Route,
   targets: readonly Target[],
@@ -195,8 +203,10 @@ function steeringOf(
 }
 
 /**
- * The rules for the VIP of a `Local` Service, which steer only pods and the node itself. Except in
- * IPVS mode, kube-proxy sends those clients to the pods of all nodes, and so perhaps to a dead one.
+ * Returns the steering rules for the VIP of a `Local` Service. Clients outside the cluster need
+ * none, because they only reach this node's own pods. But kube-proxy sends connections from pods
+ * and from the node itself to the pods of all nodes, and so perhaps to a dead one. In IPVS mode it
+ * does not, so no rules are needed there.
  */
 function localVipRules(masqueraded: Steering, proxy: ProxySettings): Steering[] {
   if (proxy.isIpvs || proxy.podNetworks === null) return [];
@@ -219,6 +229,8 @@ function clusterIpRules(masqueraded: Steering, proxy: ProxySettings): Steering[]
   const plain = { ...masqueraded, mark: 0 };
   const pods = proxy.podNetworks.find((it) => it.includes(':') === address.includes(':'));
   if (pods !== undefined) return [{ ...plain, sources: [pods] }, masqueraded];
-  // In IPVS mode the host has the cluster IP, so its own connections have that as their source.
+  // In IPVS mode, the cluster IP is assigned to an interface of the host, so the host's own
+  // connections have it as their source address. Masquerade those, or a pod on another node could
+  // not reply.
   return [{ ...masqueraded, sources: [address] }, plain];
 }

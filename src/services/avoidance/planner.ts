@@ -16,9 +16,9 @@ import { planAvoidance } from './plan.ts';
 import type { ProxySettings } from './proxy-settings.ts';
 
 /**
- * Connections are steered only by a map that is younger than this, because an older one could name
- * pods that no longer exist. The time is enough for a new leader's controller to list the
- * endpoints.
+ * Connections are steered only while the endpoint map is younger than this, because an older map
+ * could send them to pods that no longer exist. The time is long enough for steering to continue
+ * through a change of leader, until the new controller has listed the endpoints.
  */
 const STEER_AGE_MS: Millis = 20_000;
 /**
@@ -42,7 +42,7 @@ export interface PlannerInput {
   /** Undefined if this member is no Node. */
   readonly self: MemberKubelet | undefined;
   readonly proxy: LocalProxy;
-  /** False if the feature is turned off. */
+  /** False if the avoidance of dead nodes is turned off. */
   readonly avoids: boolean;
 }
 
@@ -52,7 +52,8 @@ export interface Suspect extends Verdict {
   readonly addresses: NodeAddresses | undefined;
   readonly avoided: readonly Translation[];
   /**
-   * The former addresses of this node's pods that have just restarted with new ones after a reboot.
+   * The addresses that this node's pods had before a reboot, if those pods have just restarted with
+   * new addresses.
    */
   readonly vacated: readonly string[];
   /**
@@ -61,8 +62,8 @@ export interface Suspect extends Verdict {
    */
   readonly keptServices: number;
   /**
-   * Any other reason why this host's rules do not avoid all of the node's endpoints; empty for
-   * none.
+   * Why this host's rules do not avoid all of the node's endpoints, apart from the Services counted
+   * in `keptServices`. Empty if there is no such reason.
    */
   readonly problem: string;
 }
@@ -159,7 +160,8 @@ function problemOf(
   if (freshness === 'drops') return 'the list of the endpoints may be out of date';
   if (unsteered === 0) return '';
   if (proxy.settings === null) return 'kube-proxy does not serve its settings on port 10249';
-  // Services that are not steered are a problem only in IPVS mode. In the other modes, a packet to
-  // a dead endpoint is dropped, and kube-proxy chooses again.
+  // A Service that is not steered is a problem only in IPVS mode. In kube-proxy's other modes, our
+  // rules drop a first packet that is sent to a dead endpoint, and kube-proxy chooses again when
+  // the client retransmits.
   return proxy.kind === 'ipvs' ? `IPVS still chooses for ${count(unsteered, 'Service')}` : '';
 }

@@ -1,11 +1,15 @@
 /**
- * The settings of kube-proxy that decide which source address a pod sees, from its `/configz`. The
- * case of the keys and the place of two settings depend on its version. Pure.
+ * Parses kube-proxy's `/configz` for the settings that decide which source address a pod sees.
+ * Versions of kube-proxy differ in how they capitalize the keys, and in which section they put two
+ * of the settings. Pure.
  */
 import { canonicalSubnet, commonSubnet } from '../../base/subnet.ts';
 
 const DEFAULT_MASQUERADE_BIT = 14;
-/** The keywords of `nodePortAddresses` that cover the primary address. `all` is from 1.37. */
+/**
+ * The keywords in kube-proxy's `nodePortAddresses` that open node ports on the node's primary
+ * address. `all` exists from Kubernetes 1.37 on.
+ */
 const primaryKeywords = ['primary', 'all'];
 
 export interface ProxySettings {
@@ -14,9 +18,9 @@ export interface ProxySettings {
   readonly isIpvs: boolean;
   readonly masqueradesAll: boolean;
   /**
-   * The subnets by which kube-proxy recognizes pods. It masquerades a client of a cluster IP that
-   * is outside them, provided that a subnet of that address family is listed. Null if kube-proxy
-   * recognizes pods in another way.
+   * The subnets by which kube-proxy recognizes pods, or null if it recognizes them in another way.
+   * kube-proxy masquerades a connection to a cluster IP if the client is outside these subnets. It
+   * skips that check for an address family that has no subnet here.
    */
   readonly podNetworks: readonly string[] | null;
   /** Whether node ports are known to be open on the node's primary address. */
@@ -53,7 +57,7 @@ export function parseProxySettings(text: string, primaryAddress: string): ProxyS
   };
 }
 
-/** From an array of strings, or a string with commas. */
+/** Reads a list that is given as an array of strings or as one comma-separated string. */
 function listOf(value: unknown): string[] {
   const items = [value].flat().flatMap((it) => (typeof it === 'string' ? it.split(',') : []));
   return items.map((it) => it.trim()).filter((it) => it !== '');

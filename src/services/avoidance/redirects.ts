@@ -1,7 +1,8 @@
 /**
- * An ingress controller bypasses Services, and connects to pods' own addresses. This plans the
- * rules that redirect its new connections from a dead pod's address to a live pod. Other clients of
- * a pod's address may need that particular pod, and must never reach another. Pure.
+ * An ingress controller bypasses Services, and connects to pods' own addresses. This file plans the
+ * rules that redirect its new connections from a dead pod's address to a live pod. Only ingress
+ * controllers are redirected, because any other client of a pod's address may need that particular
+ * pod. Pure.
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
@@ -59,11 +60,11 @@ export function* planRedirects(
     const records = [...listings.map((it) => it.pod), pods.get(address) ?? pod];
     if (!records.every((it) => it?.isReplica)) continue;
     const targets = targetsOf(listings.map(({ route }) => route));
-    // A suspected pod is itself among the targets if its Service has no better endpoint. It may be
-    // alive, so its connections are not redirected.
+    // If a Service has no better endpoint, the pod that is suspected of being dead is itself among
+    // the targets. That pod may be alive after all, so connections to it are not redirected.
     if (targets.length === 0 || targets.some((it) => it.address === address)) continue;
-    // Exclude the clients that share a Service with the dead pod. Such pods address each other as
-    // peers, and mean that particular pod.
+    // Do not redirect clients that belong to one of the dead pod's own Services. Pods of one
+    // Service connect to each other as peers, so such a client needs that particular pod.
     const services = new Set([...new Set(records)].flatMap((it) => it?.services ?? []));
     const sources = sourcesOf.get(ipFamily(address)) ?? [];
     const except = sources.filter((it) => pods.get(it)?.services.some((key) => services.has(key)));

@@ -7,8 +7,9 @@ export const redirectAnnotation = 'holdfast/redirect-dead-pods';
 
 const webPorts: readonly number[] = [80, 443];
 /**
- * A pod name that ends in a number suggests a StatefulSet. But the random suffix of a Deployment's
- * pod can consist of digits too, so the second pattern recognizes such names.
+ * A pod name that ends in a number (`ordinal`) suggests a StatefulSet, whose pods are not
+ * interchangeable. But the random suffix of a Deployment's pod can consist of digits too.
+ * `deploymentSuffix` recognizes such names, so that they are not mistaken for a StatefulSet's.
  */
 const ordinal = /-\d+$/;
 const deploymentSuffix = /-[bcdf4-9]{8,10}-\d{5}$/;
@@ -30,7 +31,7 @@ interface Port {
 export interface ServiceSummary {
   /** `namespace/name`. */
   readonly key: string;
-  /** None for a headless Service. */
+  /** Empty for a headless Service. */
   readonly clusterIps: readonly string[];
   readonly vips: readonly string[];
   readonly externalIps: readonly string[];
@@ -42,9 +43,15 @@ export interface ServiceSummary {
   /** The `externalTrafficPolicy`; null if a proxy other than kube-proxy serves the Service. */
   readonly externalPolicy: string | null;
   readonly hasAffinity: boolean;
-  /** A LoadBalancer Service with port 80 or 443, as an ingress controller has. */
+  /**
+   * Whether this is a LoadBalancer Service with port 80 or 443, which suggests that its pods are an
+   * ingress controller.
+   */
   readonly isWebEntry: boolean;
-  /** A client that connects to one of its pods may mean that pod and no other. */
+  /**
+   * Whether the Service's pods are not interchangeable, so that a client that connects to one of
+   * them may need that particular pod.
+   */
   readonly hasDistinctPods: boolean;
   /**
    * {@link redirectAnnotation} is present and not "true". Connections to the Service's dead pods
@@ -65,7 +72,10 @@ export interface SliceEndpoint {
   readonly isReady: boolean;
   /** Null unless Kubernetes has derived the endpoint from a pod. */
   readonly podId: string | null;
-  /** It has a hostname or an ordinal, as the pods of a StatefulSet do. */
+  /**
+   * Whether the pod has a hostname or a name that ends in a number, as the pods of a StatefulSet
+   * do.
+   */
   readonly hasIdentity: boolean;
 }
 
@@ -108,7 +118,8 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
     isWebEntry: spec.type === 'LoadBalancer' && hasWebPort,
     hasDistinctPods:
       clusterIps.length === 0 || hasAffinity || spec.publishNotReadyAddresses === true,
-    // Any value but "true" exempts the Service, so that a misspelled "false" does too.
+    // Any value but "true" exempts the Service from redirects, so that a misspelled "false" still
+    // turns them off.
     isExempt: redirects !== undefined && redirects !== 'true',
     asksForRedirects: redirects === 'true',
   };
@@ -118,8 +129,8 @@ export function sliceSummary({ metadata, endpoints, ports }: V1EndpointSlice): S
   const labels = metadata?.labels ?? {};
   const name = labels['kubernetes.io/service-name'];
   if (name === undefined) return null;
-  // Trust only the slices that Kubernetes manages to describe pods. Anybody who may write a slice
-  // can put any address in it.
+  // An endpoint is taken to be a pod only if Kubernetes itself manages its slice. In any other
+  // slice, whoever may write it can put in any address.
   const isFromPods =
     labels['endpointslice.kubernetes.io/managed-by'] === 'endpointslice-controller.k8s.io';
   // The API server does not validate the port numbers of a slice.

@@ -10,12 +10,16 @@ import { type MapInput, withNodes } from './endpoint-map.ts';
 import type { SliceEndpoint } from './summaries.ts';
 
 /**
- * How long an endpoint is remembered after it has left its slice. A pod that is deleted by force
- * leaves before its replacement is ready, and so before its connections may be reset. The time is
- * limited because a pod that belongs to no Service may get the address unnoticed.
+ * How long an endpoint is remembered after it has left its EndpointSlice. A pod that is deleted by
+ * force leaves the slice at once, but its connections may be reset only when its replacement is
+ * ready, so its address must be remembered until then. The time is limited because a pod that
+ * belongs to no Service may get the address unnoticed, and its connections would be reset too.
  */
 const REMEMBER_MS: Millis = 5 * 60_000;
-/** The limit for all nodes together. This many fit into the endpoint map's space for nodes. */
+/**
+ * The most withdrawn addresses that are listed for all nodes together. This many fit into the part
+ * of the endpoint map's size limit that is set aside for nodes.
+ */
 const MAX_ADDRESSES = 4_096;
 
 /** What Kubernetes says about a Node. */
@@ -94,7 +98,8 @@ function isWithdrawn(listing: Listing, { suspects, hosts }: WithdrawalInput): bo
   // Kubernetes does not manage can name any address, and its endpoints have no `podId`.
   const isOnNode = hosts.has(address) ? hosts.get(address) === node : podId !== null;
   const readiness = suspects.get(node ?? '');
-  // On a deleted Node, an endpoint counts even while it is still ready. Waiting would not work,
-  // because a deleted Node is watched only for as long as it has a ready endpoint.
+  // On a Node that is not ready, an endpoint counts as withdrawn once it is not ready either. On a
+  // deleted Node, it counts even while it is still ready. Waiting would not work there, because
+  // Holdfast stops watching a deleted Node as soon as it has no ready endpoint.
   return isOnNode && (readiness === 'deleted' || (readiness === 'not-ready' && !isReady));
 }

@@ -22,8 +22,8 @@ export const probeAccount: Account = { namespace, name: 'holdfast-probe' };
 export const apiServerName = 'kubernetes.default.svc';
 
 /**
- * What a voter that runs as a pod stores in place of a token, since it uses the token that
- * Kubernetes mounts into the pod. This value is not a credential.
+ * A voter that runs as a pod uses the token that Kubernetes mounts into the pod. It stores this
+ * placeholder where other voters store their token. The placeholder is not a credential.
  */
 export const projectedTokenMark = 'projected';
 
@@ -80,8 +80,8 @@ export const holdObjects: readonly AccountObject[] = [
       labels: { 'pod-security.kubernetes.io/enforce': 'restricted' },
     },
   },
-  // Pods are refused until their namespace has the ServiceAccount `default`, and Kubernetes would
-  // create that only a moment after the namespace.
+  // Create the ServiceAccount `default` ourselves. Kubernetes refuses pods until their namespace
+  // has it, and would create it only a moment after the namespace, so the first pods could fail.
   { ...serviceAccount, metadata: { name: 'default', namespace: holdNamespace } },
   ...grant(
     'Role',
@@ -102,8 +102,8 @@ export function accountObjects({
     ...grant('ClusterRole', [
       { apiGroups: [''], resources: ['services', 'nodes', 'namespaces'], verbs: ['list', 'watch'] },
       { apiGroups: ['discovery.k8s.io'], resources: ['endpointslices'], verbs: ['list', 'watch'] },
-      // The controller reads only Cilium's pods, and the pods in namespaces whose Services send
-      // egress traffic from their VIP, to verify those Services' endpoints.
+      // The controller reads pods for two purposes only: to inspect Cilium's agents, and to verify
+      // the endpoints of Services whose pods connect out from their VIP (egress).
       { apiGroups: [''], resources: ['pods'], verbs: ['list', 'watch'] },
       {
         apiGroups: [''],
@@ -137,7 +137,7 @@ export interface IssuedToken {
   readonly token: string;
   /** RFC 3339. */
   readonly expires: string;
-  /** The API server may grant less than was requested. */
+  /** The token's actual lifetime, which the API server may have made shorter than was requested. */
   readonly lifetimeMs: number;
 }
 
@@ -146,7 +146,10 @@ export interface Account {
   readonly name: string;
 }
 
-/** The ServiceAccount that a token names; that of `kubernetes connect` if it names none. */
+/**
+ * Returns the ServiceAccount that a token names. If it names none, returns the account that
+ * `holdfast kubernetes connect` creates.
+ */
 export function accountOf(token: string): Account {
   const claims = Buffer.from(token.split('.')[1] ?? '', 'base64url').toString();
   const subject = /"sub":\s*"system:serviceaccount:([a-z0-9-]+):([a-z0-9.-]+)"/.exec(claims);

@@ -69,8 +69,9 @@ export class AddressChoice {
       if (pool === undefined || pool.shared || !fitsRequest(service, pool, family)) return false;
       if (!pool.autoAssign && service.pool === '' && uid !== service.uid) return false;
       if (!isShared) {
-        // An address from DHCP cannot be asked for again, because the DHCP client has a separate
-        // identity for each Service.
+        // A former address from DHCP cannot be recalled. The DHCP server gave it to a client
+        // identity that belonged to one particular Service, and the server decides which address
+        // comes next.
         if (pool.dhcp) return false;
         if (this.#ledger.published.has(address) && !service.ingress.includes(address)) return false;
         const hasPartner = (it: PoolSpec): boolean =>
@@ -90,9 +91,10 @@ export class AddressChoice {
   }
 
   /**
-   * A dual-stack Service uses the pools that can serve both of its families, if there are any.
+   * Returns the pools to try for one address family. If some pools can serve both families of a
+   * dual-stack Service, only those are returned.
    *
-   * @param other what has been chosen for its other family
+   * @param other what has been chosen for the Service's other family
    */
   #poolsFor(claim: Claim, family: IpFamily, other: string | Problem | undefined): PoolSpec[] {
     const pools = this.#candidates(claim.service, family);
@@ -119,11 +121,13 @@ export class AddressChoice {
     const { service } = claim;
     let remembered: string | undefined;
     for (const [at, pool] of pools.entries()) {
-      // `remembered` is a free address that some Service had before. An address that none had is
-      // preferred, but not if it comes from DHCP or from a pool of lower precedence.
+      // `remembered` is a free address from an earlier pool that some Service had before. The
+      // search goes on for an address that no Service has had. But it stops at a DHCP pool, or at a
+      // pool of lower precedence, because `remembered` is better than an address from those.
       if (remembered && (pool.dhcp || byPrecedence(pools[at - 1] ?? pool, pool) < 0)) break;
-      // If it is not yet known whether the Service may use this pool, wait. An address from a later
-      // pool would stay with the Service for good.
+      // If it is not yet known whether the Service may use this pool, wait instead of trying the
+      // next pool. The Service would keep an address from that next pool for good, even if this
+      // pool turns out to be allowed.
       const undecided = this.#ledger.undecided(service, pool);
       if (undecided !== null) return undecided;
       const shared = this.#shareable(service, pool, family);
@@ -174,7 +178,10 @@ export class AddressChoice {
     return undefined;
   }
 
-  /** Resumes where the last search ended, so that one run scans each pool once. */
+  /**
+   * Returns the pool's next free address. It resumes where the last search ended, so that one run
+   * of the allocator scans each pool only once.
+   */
   #firstFree(claim: Claim, pool: PoolSpec, family: IpFamily): string | undefined {
     const key = `${family}/${pool.name}`;
     let cursor = this.#cursors.get(key);

@@ -1,4 +1,7 @@
-/** Who has which address during one run of the allocator, and who may have it. Pure. */
+/**
+ * Records which Services use each address during one run of the allocator, and decides whether a
+ * Service may have an address. Pure.
+ */
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
@@ -19,7 +22,10 @@ export interface ProbeResults {
 }
 
 export interface AllocatorInput {
-  /** Every Service of type LoadBalancer. One that is missing loses its addresses. */
+  /**
+   * Every Service of type LoadBalancer. The list must be complete, because a Service that is
+   * missing from it loses its addresses.
+   */
   readonly services: readonly Service[];
   readonly allocations: ReadonlyMap<string, Allocation>;
   readonly pools: readonly PoolSpec[];
@@ -28,12 +34,16 @@ export interface AllocatorInput {
   /** The results of probing for other devices that use an address. If absent, all count as free. */
   readonly probes?: ProbeResults | undefined;
   /**
-   * By pool name, another load balancer that would also announce a new address from that pool, or
-   * would replace it.
+   * The pools that another load balancer competes for, by name. If Holdfast gave a Service a new
+   * address from such a pool, the other load balancer would announce that address too, or would
+   * replace it.
    */
   readonly contestedPools?: ReadonlyMap<string, Contest>;
   readonly memory?: AddressMemory;
-  /** Whether allocations may have a `selectorHash`, which needs state format 10. */
+  /**
+   * Whether allocations may have a `selectorHash`. That field needs version 10 of the replicated
+   * state's format.
+   */
   readonly recordsSelectors?: boolean | undefined;
   readonly lan?: LanView | undefined;
   readonly namespaces?: NamespaceLabels | undefined;
@@ -113,10 +123,10 @@ export class AddressLedger {
   }
 
   /**
-   * Whether the address must be probed for other devices before it is allocated. An address in a
-   * Service's status is probed by `answer-watch.ts` instead, and one from DHCP by the DHCP client.
-   * An address of a pool that is shared with another cluster is not probed, because that cluster
-   * answers.
+   * Whether the address must be probed for other devices before it is allocated. Three kinds of
+   * address need no probe here. An address in a Service's status is probed by `answer-watch.ts`,
+   * and one from DHCP by the DHCP client. For an address of a pool that is shared with another
+   * cluster, a probe would only find that cluster, which is expected to answer.
    */
   needsProbe(address: string): boolean {
     const { probes, allocations } = this.#input;
@@ -194,8 +204,8 @@ export class AddressLedger {
   }
 
   /**
-   * Unknown labels of the namespace do not count as a denial, so that the Service keeps its address
-   * until they have been read.
+   * Whether the Service may use the pool. If the pool selects namespaces by labels that have not
+   * been read yet, the answer is yes, so that the Service does not lose its address meanwhile.
    */
   mayUse(service: Service, pool: PoolSpec | undefined): boolean {
     return pool !== undefined && poolAccess(service, pool, this.#input.namespaces) !== 'denied';

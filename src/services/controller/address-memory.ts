@@ -10,14 +10,18 @@ import type { Allocation, ServiceUse } from '../../cluster/state/services.ts';
 import { isExternalUse } from './external-ips.ts';
 
 /**
- * A Service that lost its address along with its pool moves back if the pool returns within this
- * time. Later, clients are more likely to know the new address than the former one.
+ * When a pool is removed, its Services get new addresses. If the pool returns within this time,
+ * they move back to their former addresses. After that time they stay, because clients are then
+ * more likely to know the new address than the former one.
  */
 const MOVE_BACK_WITHIN_MS = 24 * 3_600_000;
 
 type Allocations = ReadonlyMap<string, Allocation>;
 
-/** Records for the Services that are gone, but whose addresses have not been freed yet. */
+/**
+ * Returns a record of the former address for each Service that no longer exists, but whose address
+ * is still allocated.
+ */
 export function departures(
   allocations: Allocations,
   services: readonly ServiceUse[],
@@ -59,8 +63,10 @@ export class AddressMemory {
   }
 
   /**
-   * Whether a Service should give up a working address to return to this former one. That depends
-   * on why it left: because it could no longer share the address, or because the pool was removed.
+   * Whether a Service should give up a working address to return to this former one. If it left
+   * because it could no longer share the address, it returns once it would share it again. If it
+   * left because the pool was removed, it returns only within `MOVE_BACK_WITHIN_MS`. In any other
+   * case it stays.
    */
   isWorthMoving({ displacedBy, atWallMs }: FormerAddress, isShared: boolean): boolean {
     if (displacedBy === 'sharing') return isShared;
@@ -82,8 +88,9 @@ export class AddressMemory {
         if (current === undefined) continue;
         remove.push(current);
         if (current.displacedBy === '') continue;
-        // The Service is back at an address that it was forced to leave. It has no reason to move
-        // again to the addresses that it had in between.
+        // The Service is back at an address that it was once forced to leave. Clear `displacedBy`
+        // on its other former addresses, so that it does not move back to one that it had in
+        // between.
         returned.add(`${use.key} ${ipFamily(address)}`);
         for (const other of records.filter((it) => it !== current && it.displacedBy !== ''))
           put.set(`${other.key} ${other.address}`, { ...other, displacedBy: '' });

@@ -7,8 +7,9 @@ const VALID_MS: Millis = 10_000;
 const BATCH_SIZE = 256;
 const MAX_BATCHES = 4;
 /**
- * Beyond this many addresses in use, further ones count as free. That ends the search through a
- * large pool for all of which one device, such as an ARP proxy, answers.
+ * Once this many addresses have been found in use, further ones count as free. Some devices, such
+ * as an ARP proxy, answer for every address. Without this limit, the search for a free address
+ * would then go through the whole of a large pool.
  */
 const MAX_IN_USE = 1_024;
 

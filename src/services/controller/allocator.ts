@@ -111,7 +111,10 @@ class Allocator {
     return { ...allocation, services };
   }
 
-  /** If an edit makes Services unable to share an address, the edited one loses it. */
+  /**
+   * Lets the Services of an allocation keep its address. If one of them was edited so that they can
+   * no longer share the address, the edited Service loses it.
+   */
   #keep(allocation: Allocation): void {
     const { address, services } = allocation;
     const unchanged: Claim[] = [];
@@ -142,11 +145,13 @@ class Allocator {
   }
 
   /**
-   * The addresses that Holdfast has written into the Service's status, and that the Service should
-   * keep. After Holdfast's state has been restored or rolled back, the status is newer than the
-   * allocations, and must win. Otherwise the two differ only for a moment, while the Service leaves
-   * an address. That address is left out here: either the Service requests another, or `memory`
-   * records that it has left.
+   * Returns the addresses that Holdfast has written into the Service's status, and that the Service
+   * should keep. These take precedence over the allocations, because the status is the newer of the
+   * two after Holdfast's state has been restored or rolled back.
+   *
+   * The exception is an address that the Service is leaving, which stays in its status for a
+   * moment. Such an address is not returned. It is recognized because the Service requests another
+   * one, or because `memory` records that the Service has left it.
    */
   #published(service: Service): readonly string[] {
     if (!service.wroteIngress) return [];
@@ -169,7 +174,10 @@ class Allocator {
     }
   }
 
-  /** A request that cannot be met leaves the Service with the addresses that it has. */
+  /**
+   * Gives the Service the addresses that it requests or needs. If that is not possible, it keeps
+   * the addresses that it has.
+   */
   #satisfy(claim: Claim): void {
     const { service } = claim;
     claim.problem = this.#obstacle(claim);
@@ -220,12 +228,14 @@ class Allocator {
   #obstacle({ service, held }: Claim): Problem | null {
     const { invalid, ingress, wroteIngress, otherWriter, competitor, requested, pool } = service;
     if (invalid !== null) return { reason: 'InvalidRequest', message: invalid };
-    // If another load balancer's address takes precedence (`isYielded`), the pool annotation was
-    // meant for that load balancer, and is no request for a new address from Holdfast.
+    // A pool annotation normally asks Holdfast for an address from that pool. It does not if
+    // Holdfast gives way to another load balancer for this Service (`isYielded`), because the
+    // annotation was then meant for that load balancer.
     const namesPool = pool !== '' && !service.isYielded;
     if (held.size > 0 || wroteIngress || requested.length > 0 || namesPool) return null;
     if (service.wantsDhcp || service.hasStaleIngress) return null;
-    // Clients know the address that another load balancer assigned, so it is not replaced unasked.
+    // The status has an address that another load balancer assigned. Clients know that address, so
+    // Holdfast does not replace it unless the user asks for that.
     const [address] = ingress;
     if (address === undefined || ingress.some((each) => this.#ledger.users.has(each))) return null;
     const refusal = this.#ledger.refusal(service, address);
@@ -239,9 +249,9 @@ class Allocator {
 
   #allocation(address: string, users: readonly Service[]): Allocation {
     const local = users.filter(({ localPods }) => localPods !== null);
-    // A shared address needs a member that has an endpoint of each of its `Local` Services. A
-    // Service without any endpoint is ignored, or it would take the address down for the others
-    // too.
+    // A shared address must be held by a member that has an endpoint of each of the `Local`
+    // Services on it. A Service without any endpoint is ignored. If it counted, no member would
+    // qualify, and the address would go down for the other Services too.
     const [first = [], ...others] = local
       .map((service) => this.#input.membersWithEndpoint(service, address))
       .filter((ids) => ids.length > 0);
@@ -269,8 +279,8 @@ function adviseTakeover(claim: Claim): void {
   const { service, held, problem } = claim;
   if (!service.isYielded || service.competitor !== undefined || held.size > 0) return;
   if (problem?.reason !== 'AddressNotAllowed') return;
-  // The other load balancer may still serve the address although nothing answers ARP for it,
-  // because it may announce the address by BGP.
+  // Warn the user that the other load balancer may still serve the address. It may announce the
+  // address by BGP, so the lack of an answer to ARP does not prove that it has stopped.
   const run = service.annotatedBy ? `unless ${service.annotatedBy} still serves it, run` : 'run';
   const message = `${problem.message}; for a new address, ${run} \`${takeoverCommand(service)}\``;
   claim.problem = { ...problem, message };

@@ -40,15 +40,22 @@ const checkedPrefix = /^(?:holdfast|holdfast\.io|kube-vip\.io|metallb\.io|metall
 const outputName =
   /\/(?:vipHost|requestedIP|active-endpoint.*|egress-nftables-table|ip-allocated-from-pool)$/;
 /**
- * These annotations get no warning either. They ask kube-vip for what Holdfast's egress always
- * does: to use nftables, and to translate IPv6.
+ * These annotations get no warning either, because they ask kube-vip for something that Holdfast
+ * does anyway. For pods that connect out from their VIP (egress), Holdfast always uses nftables,
+ * and also handles IPv6.
  */
 const redundantName = /^kube-vip\.io\/egress-(?:internal|ipv6)$/;
 const MAX_WARNINGS = 8;
-/** Kubernetes allows 63 characters after the prefix. */
+/**
+ * The limit on the length of an annotation's name. Kubernetes allows 63 characters after the
+ * prefix, so this leaves room for both.
+ */
 const MAX_NAME_CHARS = 100;
 
-/** The load balancer that serves or has served a Service, according to what it has written. */
+/**
+ * Names the other load balancer that serves or has served a Service, judging by the annotations
+ * that it has written.
+ */
 export function annotatingBalancer(
   annotations: Readonly<Record<string, string>>,
 ): string | undefined {

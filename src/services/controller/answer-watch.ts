@@ -1,7 +1,8 @@
 /**
  * Has the agent probe, by ARP or NDP, the addresses that other load balancers have given to
- * Services. Holdfast takes such an address over only once no host answers for it. One address of
- * each load balancer is probed often. When that address misses a probe, all addresses are probed.
+ * Services. Holdfast takes such an address over only once no host answers for it. To notice quickly
+ * when a load balancer stops, one of its addresses is probed often. When that address misses a
+ * probe, all addresses are probed.
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -19,8 +20,9 @@ const PAUSE_MS: Millis = 400;
 const SWEEP_MS: Millis = 5_000;
 const SWEEP_PER_ADDRESS_MS: Millis = 50;
 /**
- * While a load balancer answers for some of its addresses, another must be unanswered for this long
- * to count as silent. The load balancer may only be moving that address to another node.
+ * If a load balancer still answers for some of its addresses, an unanswered address of that load
+ * balancer counts as silent only after this long. Until then, the load balancer may only be moving
+ * the address to another node.
  */
 const FAILOVER_MS: Millis = 10_000;
 
@@ -61,8 +63,9 @@ export class AnswerWatch {
     for (const target of targets) {
       const known = before.get(target.address);
       const isSame = known?.target.pool === target.pool && known.target.isIdle === target.isIdle;
-      // If the address has changed its pool, or its Service has gained or lost its endpoints,
-      // earlier silence proves nothing. An earlier answer still counts.
+      // If the address now belongs to a different pool, or its Service has gained or lost its
+      // endpoints, the probes that it missed earlier prove nothing, so the count restarts. An
+      // earlier answer still counts.
       const answer = typeof known?.answer === 'object' ? known.answer : 'checking';
       const watched: Watched = isSame ? known : { target, answer, missed: null };
       watched.target = target;
@@ -74,7 +77,10 @@ export class AnswerWatch {
 
   #answers(): Map<string, Answer> {
     const all = [...this.#watched.values()];
-    /** By load balancer, an answer for one of its addresses, if possible from a node. */
+    /**
+     * For each load balancer, find an answer for any of its addresses, as evidence that it still
+     * runs. An answer from a known node is preferred to one from an unknown device.
+     */
     const active = new Map<string, Answered>();
     for (const { target, answer } of all) {
       if (typeof answer === 'string' || active.get(target.balancer)?.host !== undefined) continue;

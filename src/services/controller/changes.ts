@@ -7,8 +7,8 @@ import type { AddressMemory } from './address-memory.ts';
 import type { Change, ControllerConfig, LanView } from './protocol.ts';
 
 /**
- * Limits on one change. The agent handles each change without a break, on the thread that renews
- * the lease.
+ * Limits on the size of one change. The agent handles each change without a break, on the thread
+ * that renews the lease, so a large change would delay the renewal.
  */
 const BATCH_CHARS = 16 * 1024;
 const BATCH_ITEMS = 256;

@@ -1,10 +1,12 @@
 /**
- * Watches Cilium's configuration and its agents' pods. Cilium can drop packets to all ports of a
- * Service's address that no Service has. That matters, and so the watches start, only if a Service
- * uses egress or may share a control-plane VIP.
+ * Watches Cilium's configuration and its agents' pods. On a Service's address, Cilium can drop the
+ * packets to every port that no Service declares. That harms only a Service whose pods connect out
+ * from its VIP (egress), and a control-plane VIP that Services share. So the watches start only
+ * when one of those features is used.
  *
- * A failure here does not end the controller's session with the API server. A ServiceAccount from
- * an older `holdfast kubernetes connect` lacks the permission to read these objects.
+ * A failure here does not end the controller's session with the API server, because it can be
+ * permanent: a ServiceAccount from an older `holdfast kubernetes connect` lacks the permission to
+ * read these objects.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import {
@@ -62,7 +64,10 @@ export class CiliumWatch {
     await this.#started;
   }
 
-  /** Undefined until started, and null until read. A failed watch leaves what it last saw. */
+  /**
+   * Returns undefined before the watches are started, and null until their objects have been read.
+   * After a watch has failed, it goes on returning what that watch last saw.
+   */
   view(): CiliumView | null | undefined {
     if (this.#started === null) return undefined;
     if (this.#configs === null || this.#agents === null) return null;

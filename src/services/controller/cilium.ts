@@ -1,8 +1,9 @@
 /**
  * The three ways in which Cilium affects Services. Pure.
- * - The Services of its Gateway and Ingress have no pods.
- * - Its address allocator, LB-IPAM, competes with Holdfast to give Services their addresses.
- * - From 1.19, it can drop packets to a Service's address on any port that no Service has.
+ * - The Services that Cilium creates for a Gateway or an Ingress have no pods.
+ * - Cilium's address allocator, LB-IPAM, competes with Holdfast to give Services their addresses.
+ * - From version 1.19, Cilium can drop packets to a Service's address on every port that no Service
+ *   declares.
  */
 import type { V1ConfigMap, V1Pod } from '@kubernetes/client-node';
 import type { PortDrop, Service } from './service.ts';
@@ -11,7 +12,10 @@ import type { Slice } from './topology.ts';
 export const ciliumConfigName = 'cilium-config';
 export const lbIpamName = "Cilium's LB-IPAM";
 export const lbIpamRemedy = "set Cilium's `defaultLBServiceIPAM=none` and restart its pods";
-/** Cilium treats Services of these classes as its own, whatever its default is. */
+/**
+ * Cilium always treats Services with these values of `loadBalancerClass` as its own, even if it is
+ * set to ignore Services without a class.
+ */
 export const ciliumClasses: readonly string[] = [
   'io.cilium/l2-announcer',
   'io.cilium/bgp-control-plane',
@@ -30,7 +34,8 @@ export interface CiliumConfig {
   readonly isDefaultIpam: boolean;
   readonly hasLbIpam: boolean;
   /**
-   * False if Cilium is set never to drop packets to the ports of an address that no Service has.
+   * Whether Cilium's configuration lets it drop packets to a Service's address on the ports that no
+   * Service declares.
    */
   readonly hasWildcards: boolean;
 }
@@ -40,8 +45,8 @@ export interface CiliumAgent {
   /** When the pod was created, in RFC 3339. A pod reads the configuration only when it starts. */
   readonly created: string;
   /**
-   * Whether its version can drop packets to the ports of an address that no Service has; null if
-   * the image's tag does not say.
+   * Whether this agent's version of Cilium can drop packets to a Service's address on the ports
+   * that no Service declares. Null if the image's tag does not show the version.
    */
   readonly canDrop: boolean | null;
 }
@@ -64,8 +69,9 @@ export function summarizeCiliumConfig({ metadata, data = {} }: V1ConfigMap): Cil
 }
 
 /**
- * Null unless the pod is a running Cilium agent. It must use the host network, because any user can
- * give a pod Cilium's label, but cannot normally give it that network.
+ * Returns null unless the pod is a running Cilium agent. The pod must also use the host network to
+ * count. Cilium's label alone proves nothing, because any user can put it on a pod, whereas
+ * ordinary users cannot give a pod the host network.
  */
 export function summarizeCiliumAgent({ metadata, spec, status }: V1Pod): CiliumAgent | null {
   const agent = spec?.containers.find(({ name }) => name === 'cilium-agent');
@@ -166,7 +172,8 @@ export function withEnvoyServices(
 ): { readonly services: readonly Service[]; readonly slices: readonly Slice[] } {
   const hasLabel = ({ labels = {} }: Service): boolean => envoyLabels.some((it) => it in labels);
   const keys = new Set(services.filter(hasLabel).map(({ key }) => key));
-  // A Gateway with TCP or UDP routes has real endpoints.
+  // The exception is a Gateway with TCP or UDP routes, which has real endpoints. So leave out the
+  // Services that have slices, unless one of those slices is the placeholder.
   for (const { service } of slices) keys.delete(service);
   for (const { service, isPlaceholder } of slices) if (isPlaceholder) keys.add(service);
   if (keys.size === 0) return { services, slices };

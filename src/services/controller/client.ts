@@ -1,7 +1,8 @@
 /**
- * Requests to one API server. The client library supplies kubeconfig parsing, authentication, TLS
- * and the types. Its generated API classes open a TLS connection per request, and its informer
- * keeps whole objects, so requests use `node:https` with the library's options instead.
+ * Sends requests to one API server. The Kubernetes client library supplies kubeconfig parsing,
+ * authentication, TLS options and the types, but the requests themselves use `node:https`. The
+ * library's own ways cost too much: its generated API classes open a TLS connection for each
+ * request, and its informer keeps whole objects in memory.
  */
 import type { IncomingMessage } from 'node:http';
 import { Agent, type RequestOptions, request } from 'node:https';
@@ -66,8 +67,9 @@ export type Target = Pick<KubernetesSettings, 'server' | 'serverName' | 'caCerti
 export type ClientConfig = Pick<KubeConfig, 'applyToHTTPSOptions' | 'getCurrentCluster'>;
 
 /**
- * A configuration that authenticates with a token. It is built without the Kubernetes client
- * library, which, once loaded, would stay in the memory of the controller and of each Holdfast pod.
+ * Returns a client configuration that authenticates with a token. It is built without the
+ * Kubernetes client library to save memory. Once loaded, the library would stay in the controller
+ * and in each Holdfast pod for good.
  */
 export function tokenConfig(target: Target, token: () => string): ClientConfig {
   const { server, serverName, caCertificate } = target;
@@ -85,11 +87,14 @@ export function tokenConfig(target: Target, token: () => string): ClientConfig {
 }
 
 export interface ClientOptions {
-  /** True by default. Otherwise each request opens a new connection. */
+  /**
+   * Whether connections are reused, which is the default. If false, each request opens a new
+   * connection.
+   */
   readonly keepAlive?: boolean;
   /**
-   * Whether writes wait for as long as admission webhooks can take. Reads keep the short timeout,
-   * so only they notice a hung server quickly.
+   * Whether writes get a timeout that is long enough for admission webhooks. Reads always keep the
+   * short timeout, so with this option a hung server is noticed quickly only by a read.
    */
   readonly awaitsAdmission?: boolean;
   /** The API server also uses this as the name of the field manager of a write. */

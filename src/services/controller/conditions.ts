@@ -1,6 +1,7 @@
 /**
- * The conditions that show a Service's pool and holder. They are in the status, because GitOps
- * tools report an added label or annotation as drift. Pure.
+ * The status conditions that show a Service's pool and holder. Holdfast uses conditions instead of
+ * labels or annotations, because GitOps tools would report those as a deviation from the Service's
+ * manifest. Pure.
  */
 
 import { printable } from '../../base/words.ts';
@@ -13,9 +14,9 @@ import type { Outcome } from './outcome.ts';
 import type { ControllerConfig, MemberHost } from './protocol.ts';
 
 /**
- * The field manager under which the conditions are written. It differs from the one for addresses,
- * because that one's presence in a Service's status is taken to mean that Holdfast may change the
- * addresses.
+ * The field manager under which the conditions are written. Addresses are written under a different
+ * manager. Holdfast takes the address manager's entry in a Service as permission to change the
+ * Service's addresses, so writing a mere condition must not create that entry.
  */
 export const conditionManager = 'holdfast-conditions';
 const { allocated, announced } = conditionTypes;
@@ -67,10 +68,10 @@ export function conditionsOf(outcome: Outcome, holders: Holders): Condition[] {
 }
 
 /**
- * The conditions for a Service of a class that this cluster does not serve. If they name one of our
- * members as the holder, this cluster served the Service until its class settings changed, and they
- * are corrected. Otherwise they are left alone, since they come from another Holdfast cluster that
- * serves that class.
+ * Returns the conditions for a Service whose `loadBalancerClass` this cluster does not serve. If
+ * its present conditions name one of our members as the holder, this cluster served the Service
+ * until the class settings changed, so the outdated conditions are corrected. Any other conditions
+ * are left alone, because they come from another Holdfast cluster that serves that class.
  */
 function otherClassConditions(service: Outcome['service'], { config }: Holders): Condition[] {
   const { conditions = [], ingress } = service;
@@ -133,7 +134,8 @@ function unmet(type: string, reason: string, message: string): Condition {
 }
 
 /**
- * Whether a new Service normally has this condition only for a moment, which is not worth a write.
+ * Whether this is a condition that a new Service normally has only for a moment. Such a condition
+ * is not worth a write to the API server.
  */
 export function isTransient({ reason }: Condition): boolean {
   return ['Pending', 'DhcpPending', 'NoHolder', 'NotForwarded'].includes(reason);

@@ -60,8 +60,8 @@ export interface ControllerDeps extends AddressProbesDeps, AnswerWatchDeps {
   /** Resolves once `config` and `allocations` include the change. */
   readonly commit: (change: Change) => Promise<void>;
   /**
-   * Called while Holdfast disconnects from Kubernetes, once no Service's condition says any longer
-   * that the Service is announced.
+   * Called during a disconnect from Kubernetes, once the status conditions of all Services have
+   * stopped saying that they are announced.
    */
   readonly onWithdrawn?: () => void;
   readonly connect: (target: Target) => Api & { close(): void };
@@ -95,8 +95,9 @@ export class Controller {
   #error: string | null = null;
   #renewalError: string | null = null;
   /**
-   * When the token is next renewed. The first renewal is at the controller's start, so that it does
-   * not depend on the wall clock, and reveals a missing permission early.
+   * When the ServiceAccount token is next renewed. The first renewal happens as soon as the
+   * controller starts. That way the schedule does not depend on the wall clock, and a missing
+   * permission to renew shows up early.
    */
   #renewAt: Millis = 0;
   #tokenExpires: string | null = null;
@@ -173,8 +174,8 @@ export class Controller {
       for (const target of targetsOf(config())) {
         const startedAt = clock.now();
         const error = await this.#runSession(target).catch((thrown: unknown) => thrown);
-        // Report the most useful failure. An error that one API server has returned explains more
-        // than a connection that another has refused.
+        // Of the failures on all API servers, report the most useful one. An error that a server
+        // has returned explains more than a refused connection does.
         if (failure === null || error instanceof ApiError || isOtherCa(error))
           failure = explain(target, error);
         hasWorked ||= this.#session !== null && clock.now() - startedAt > PROBE_MS;
@@ -225,9 +226,9 @@ export class Controller {
       const nodes = await mirror(api, { path: '/api/v1/nodes', summarize: summarizeNode });
       const slices = await mirror(api, {
         ...sliceResource,
-        // Avoiding dead nodes also needs the slices of headless Services, which the usual query
-        // leaves out. Connections to their dead pods are reset, and must never be redirected to
-        // another pod.
+        // The usual query leaves out the slices of headless Services, but avoiding dead nodes needs
+        // them, so the filter is dropped. They show further pods whose connections are to be reset
+        // when their node dies, and must never be redirected to another pod.
         ...(feed.isUsed && { query: {} }),
         summarize: summarizeSlice,
         onObject: (uid, slice) => feed.noteSlice(uid, slice),
@@ -329,7 +330,8 @@ export class Controller {
       this.#holderEvents.update(outcomes, observed.nodes.length);
       this.#session = session;
       this.#error = null;
-      // Bounds the rate of Raft entries and this process's CPU use, however busy Kubernetes is.
+      // This pause bounds the rate of Raft entries and this process's CPU use, however often
+      // objects change in Kubernetes.
       await sleep(clock, Math.max(MIN_PAUSE_MS, 2 * tookMs));
       await this.#changed.promise;
     }
@@ -362,7 +364,8 @@ export class Controller {
   async #checkServer(session: Session): Promise<void> {
     while (session.isOpen) {
       await sleep(this.#deps.clock, PROBE_MS);
-      // A watch stays silent when its server hangs or loses etcd. A consistent read fails.
+      // A watch cannot reveal that its API server hangs or has lost etcd, because it just stays
+      // silent. So make a read that needs etcd, which fails in both cases.
       await session.api.call('GET', `${servicesPath}?limit=1`);
       session.publisher.flush();
     }
@@ -391,8 +394,8 @@ export class Controller {
 }
 
 /**
- * The API servers to try, in order. The kubeconfig's URL comes last, because it usually points at
- * the VIP.
+ * Returns the API servers to try, in order. The kubeconfig's URL comes last. It usually points at
+ * the VIP, and the servers' own addresses work even while the VIP is down.
  */
 function targetsOf({ servers, connection }: ControllerConfig): Target[] {
   const urls = servers.map(

@@ -15,7 +15,10 @@ export interface ReadyEndpoint {
 }
 
 export interface PodSlice {
-  /** Names the Service and the address family, each of which needs an endpoint of its own. */
+  /**
+   * A key for the Service and the address family. Pods are marked only as long as each such group
+   * keeps a ready endpoint.
+   */
   readonly group: string;
   readonly endpoints: readonly ReadyEndpoint[];
 }
@@ -30,8 +33,8 @@ export function summarizePodSlice(slice: V1EndpointSlice): PodSlice | null {
   const { namespace = '', labels } = slice.metadata ?? {};
   const service = labels?.['kubernetes.io/service-name'];
   if (service === undefined) return null;
-  // Only Kubernetes' own slices are trusted. In any other slice, an endpoint's node name and
-  // readiness need not be those of the pod that it names.
+  // Only the slices that Kubernetes itself manages are trusted to describe pods. In any other
+  // slice, an endpoint can name a pod but give a node and a readiness that are not that pod's.
   const isFromPods =
     labels?.['endpointslice.kubernetes.io/managed-by'] === 'endpointslice-controller.k8s.io';
   const endpoints = (slice.endpoints ?? [])

@@ -29,7 +29,8 @@ export class DeadPods {
   #changed = Promise.withResolvers<void>();
   /**
    * The UIDs of the pods that have been marked as not ready, by node. A pod is marked only once in
-   * an outage, so that its kubelet, if it is alive after all, can make it ready again for good.
+   * an outage. If its kubelet is alive after all and makes the pod ready again, Holdfast thus does
+   * not undo that.
    */
   #marked = new Map<string, Set<string>>();
   /** By UID, how often the API server has rejected the update. */
@@ -60,8 +61,8 @@ export class DeadPods {
   /** Runs until the controller's session with this API server closes, or a watch fails. */
   async run(api: Api, isOpen: () => boolean): Promise<void> {
     const { clock, config } = this.#deps;
-    // This has its own watch. Unlike the allocator, it needs to know each endpoint's pod, and needs
-    // the slices of headless Services too.
+    // Marking pods has its own watch of EndpointSlices, because the allocator's watch lacks two
+    // things that it needs: each endpoint's pod, and the slices of headless Services.
     const slices = await mirror(api, {
       ...sliceResource,
       query: {},

@@ -1,12 +1,15 @@
 /**
- * Withholds the DHCP host names that a Service must not have, such as a Node's name. DHCP servers
- * publish a client's name in DNS, so the Service would get traffic that is meant for another host.
- * Pure.
+ * A Service can ask for a host name in its DHCP request. This file removes names that a Service
+ * must not have, such as a Node's name. DHCP servers publish a client's name in DNS, so with such a
+ * name the Service would get traffic that is meant for another host. Pure.
  */
 import type { Problem } from './outcome.ts';
 import type { Service } from './service.ts';
 
-/** Clients look these up to find a web proxy, an IPv6 tunnel router and themselves. */
+/**
+ * Names with a special meaning: clients look up `wpad` to find a web proxy, `isatap` to find an
+ * IPv6 tunnel router, and `localhost` to find themselves.
+ */
 const specialNames = ['wpad', 'isatap', 'localhost'];
 
 export interface CheckedHostnames {

@@ -73,13 +73,15 @@ export class DhcpPools {
       address: inherited ?? '',
       ...(hostname && { hostname }),
     };
-    // kube-vip's annotation names the MAC under which it leased the address. Use that MAC only to
-    // keep the address that is already in the status. Otherwise anyone could take over another
-    // host's lease by annotation.
+    // For a Service that comes from kube-vip, an annotation names the MAC under which kube-vip
+    // leased its address. Use that MAC only to keep the address that is already in the Service's
+    // status. Without that restriction, anyone who can annotate a Service could take over another
+    // host's lease.
     if (inherited !== undefined && dhcpMac !== undefined && this.#isAvailable(dhcpMac))
       return { ...common, clientId: dhcpMac, isFixed: true };
-    // A Service that stops sharing its address leaves its first lease to the Services that still
-    // use that address. It then needs a second client ID, which gets a number.
+    // The client ID is derived from the Service's name, but may be taken already. That happens when
+    // a Service stops sharing an address, and leaves its first lease to the Services that still use
+    // the address. A number is then appended to make a new ID.
     const base = `${this.#clusterId.slice(0, 8)}/${pool.name}/${key}`;
     let clientId = base;
     for (let number = 2; !this.#isAvailable(clientId); number++) clientId = `${base}/${number}`;

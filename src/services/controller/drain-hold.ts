@@ -41,7 +41,7 @@ export function planHolds(
   const isHeld = (pod: HoldPod): boolean => {
     const node = nodes.find(({ name }) => name === pod.node);
     const member = connection.memberNodes?.find((each) => each.node === pod.node);
-    // Without another Node to take over, waiting cannot help.
+    // If no other Node could take over the control-plane VIP, making the drain wait would not help.
     if (node === undefined || !staying.some((each) => each !== node)) return false;
     if (member === undefined) return false;
     const hasLeaderSeenCordon = !node.isCordoned || member.state === 'cordoned';
@@ -135,7 +135,8 @@ function podFor({ name, uid }: KubeNode, image: string): V1Pod {
     metadata: {
       name,
       finalizers: [finalizer],
-      // `kubectl drain` refuses to evict a pod that has no controller.
+      // Name the Node as the pod's controller, because `kubectl drain` refuses to evict a pod that
+      // has none.
       ownerReferences: [{ apiVersion: 'v1', kind: 'Node', name, uid, controller: true }],
     },
     spec: {

@@ -1,8 +1,10 @@
 /**
  * Watches the addresses of pods for egress, the feature with which a Service's pods connect out
- * from its VIP. The watches start when the first Service asks for egress. A namespace's users may
- * be able to write any address into an EndpointSlice. So each endpoint is compared with the Pods of
- * that namespace, whose addresses only the kubelet writes.
+ * from its VIP. The watches start when the first Service asks for egress.
+ *
+ * A namespace's users may be able to write any address into an EndpointSlice, and could so give the
+ * VIP to a pod of another namespace. Each endpoint is therefore checked against the Pods of its
+ * namespace, whose addresses only the kubelet writes.
  */
 import type { V1EndpointSlice, V1Pod } from '@kubernetes/client-node';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -60,7 +62,10 @@ export function endpointsOf(slice: V1EndpointSlice): Endpoint[] {
   });
 }
 
-/** Null for a pod that has ended: its status keeps an address that another pod may have by now. */
+/**
+ * Returns null for a pod that has ended, because its status keeps an address that another pod may
+ * have by now.
+ */
 export function summarizePod({ metadata, spec, status }: V1Pod): Pod | null {
   if (status?.phase === 'Succeeded' || status?.phase === 'Failed') return null;
   return {
@@ -132,8 +137,8 @@ export class EgressEndpoints {
   }
 
   /**
-   * Tolerates a denial, because a ServiceAccount from an older `holdfast kubernetes connect` lacks
-   * the permission to list pods.
+   * Starts watching a namespace's pods. A "forbidden" answer is not treated as a failure, because a
+   * ServiceAccount from an older `holdfast kubernetes connect` lacks the permission to list pods.
    */
   async #watchPods(namespace: string): Promise<PodWatch> {
     try {

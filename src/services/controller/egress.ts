@@ -72,8 +72,8 @@ export function withEgress(owned: ReadonlyMap<string, Allocation>, input: Egress
 }
 
 /**
- * The source address of a pod's outgoing connections. If that is not the VIP, `isTransient` says
- * that the cause will pass, and deserves no Event.
+ * The source address of a pod's outgoing connections. If the source is not the VIP, `isTransient`
+ * says whether the cause will pass by itself. No Kubernetes Event is written for such a cause.
  */
 type Judged = PodSource & { readonly isTransient: boolean };
 
@@ -133,9 +133,9 @@ class Planner {
   }
 
   /**
-   * Why Cilium would drop the replies to connections from this address, or null. Cilium drops
-   * packets to the ports of an address that no Service has. One Service can cause that for all
-   * others that share its address.
+   * Returns why Cilium would drop the replies to connections from this address, or null. The
+   * replies arrive at ports that no Service declares, and Cilium can drop packets to such ports. If
+   * it does so because of one Service, all Services that share the address are affected.
    */
   #dropObstacle(own: Service, address: string): string | null {
     const { service } =
@@ -176,9 +176,10 @@ class Planner {
       return { name, source: null, reason, isTransient };
     };
     if (pod?.usesHostNetwork || this.#hosts.includes(address)) return usual('on the host network');
-    // An endpoint must be a pod of the namespace, unless the pods cannot be read. A mismatch in a
-    // slice that Kubernetes wrote counts as transient, because the watch of the pods can be a
-    // moment ahead of the slices, or behind them.
+    // Reject an endpoint that is not a pod of the namespace. If the controller may not read the
+    // pods, a slice that claims to come from Kubernetes is trusted instead. For such a slice, a
+    // mismatch counts as transient, because the watches of pods and of slices can be a moment
+    // apart.
     if (pod === undefined && !(known === null && isGenerated))
       return usual(`not a pod of the namespace ${namespace}`, isGenerated || known === undefined);
     const other = this.#covered.get(address)?.vip ?? vip;
@@ -203,7 +204,10 @@ class Planner {
     return holder && topology.nodeOf(holder.name);
   }
 
-  /** The fields of an allocation's `egress` that need state format 11. */
+  /**
+   * Returns those fields of an allocation's `egress` that need version 11 of the replicated state's
+   * format.
+   */
   #laterFields(
     vip: Allocation,
     pods: readonly string[],
@@ -211,9 +215,10 @@ class Planner {
   ): Pick<Egress, 'singlePods' | 'members' | 'follows'> {
     const byNode = Map.groupBy(pods, (it) => this.#covered.get(it)?.node ?? '');
     const singlePods = [...byNode.values()].filter((it) => it.length === 1).flat();
-    // If no pod is ready, `members` lists the nodes of the unready pods, so that the VIP can still
-    // have a holder. A pool that is shared with another cluster is the exception: without a ready
-    // pod, its address belongs to that cluster.
+    // If no pod is ready, `members` lists the members that run the unready pods. The VIP can then
+    // still have a holder, and those pods can connect out from it. This is not done in a pool that
+    // is shared with another cluster, because there an address without a ready pod belongs to the
+    // other cluster.
     const isUnserved = vip.localMembers?.length === 0 && pool?.shared === undefined;
     const members = isUnserved ? this.#input.topology.idsOn([...byNode.keys()]) : [];
     const { follows } = vip.egress ?? {};

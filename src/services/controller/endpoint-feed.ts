@@ -22,9 +22,16 @@ import type { Change, ControllerConfig } from './protocol.ts';
 import type { KubeNode } from './topology.ts';
 
 const MIN_PAUSE_MS: Millis = 100;
-/** The pause after building a map, as a multiple of the time that this took. */
+/**
+ * After building a map, the feed pauses for this many times as long as the build took, which bounds
+ * its share of the CPU.
+ */
 const PAUSE_FACTOR = 20;
-/** The longest pause while a node is dead. On a busy host, even a small map can take 0.5 s. */
+/**
+ * The longest pause while a node is dead, when the members need updates quickly. Without this cap,
+ * `PAUSE_FACTOR` could cause a pause of many seconds, because on a busy host even a small map can
+ * take 0.5 s to build.
+ */
 const URGENT_PAUSE_MS: Millis = 500;
 const MAX_REPORTED_NODES = 100;
 
@@ -143,8 +150,9 @@ function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFact
     if (node === undefined) return 'deleted';
     return node.isNotReady ? 'not-ready' : 'ready';
   };
-  // The map needs the suspected nodes only to list the endpoints that Kubernetes has withdrawn from
-  // them, whose connections are then reset. With `--mark-dead-pods`, resets do not wait for that.
+  // For each suspected node, the map lists the endpoints that Kubernetes has withdrawn, so that
+  // their connections can be reset. With `--mark-dead-pods`, connections are reset without waiting
+  // for a withdrawal, so no suspected nodes are passed on.
   const suspected = config.connection.marksDeadPods ? [] : (config.deadNodes?.suspected ?? []);
   return {
     hosts: hostsOf(nodes, config),
@@ -153,8 +161,8 @@ function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFact
 }
 
 /**
- * The node of each host address. The kubelets that the leader watches are read too, because they
- * include those of Nodes that have been deleted.
+ * Maps each host address to the name of its node. Besides the Nodes, this reads the leader's list
+ * of watched kubelets, because that list still has the addresses of Nodes that have been deleted.
  */
 function hostsOf(nodes: Iterable<KubeNode>, config: ControllerConfig): Map<string, string> {
   const hosts = new Map<string, string>();
@@ -165,7 +173,8 @@ function hostsOf(nodes: Iterable<KubeNode>, config: ControllerConfig): Map<strin
   }
   for (const { name, addresses } of nodes)
     for (const address of addresses) hosts.set(address, name);
-  // A VIP belongs to no node, although a kubelet may list one that its node holds, or once held.
+  // Remove the VIPs. A kubelet may report a VIP that its node holds or once held as an address of
+  // that node, but a VIP moves, and so identifies no node.
   for (const vip of config.vips) hosts.delete(vip);
   return hosts;
 }

@@ -7,12 +7,16 @@ import { type NamespaceLabels, poolAccess } from './pool-choice.ts';
 import { byAge, MAX_PORTS_PER_ADDRESS, type Service } from './service.ts';
 import { consentProblem, portName } from './sharing.ts';
 
-/** These ports take no address from a pool, so nothing else bounds their number. */
+/**
+ * Limits on the ports that Services open through `spec.externalIPs`. Such ports use up no address
+ * from a pool, so the size of the pools does not bound their number.
+ */
 const MAX_EXTERNAL_PORTS = 4_096;
 const MAX_EXTERNAL_PORTS_PER_NAMESPACE = 1_024;
 /**
- * Appended to a Service's UID where an allocation lists its external ports. Under its plain UID,
- * the allocator would take the Service for an owner of the address.
+ * An allocation lists a Service's `externalIPs` ports under the Service's UID with this suffix. If
+ * they were listed under the plain UID, the allocator would conclude that the address is allocated
+ * to that Service.
  */
 const uidSuffix = '/externalIPs';
 

@@ -89,15 +89,18 @@ function avoidanceOf(node: string, config: NodeEvidence['config']): Partial<Dead
   };
 }
 
-/** What the Nodes show about clients that fail although their VIP has a holder. */
+/**
+ * Returns the findings about Nodes whose state makes clients fail even though their VIP has a
+ * holder.
+ */
 export function nodeFindings(
   topology: Topology,
   allocations: ReadonlyMap<string, Allocation>,
   { hasNodes, unreachable, config }: NodeEvidence,
 ): Pick<ControllerFindings, 'deadEndpoints' | 'noMemberIsNode'> {
   const deadEndpoints = unreachable.flatMap((node) => {
-    // This includes `Local` Services, because kube-proxy sends their clients inside the cluster to
-    // any endpoint.
+    // `Local` Services are affected too, because kube-proxy sends clients inside the cluster to
+    // their endpoints on any node.
     const affected = [...allocations.values()].filter(({ address, services }) =>
       services.some(({ key }) => topology.hasReadyEndpointOn(node, key, address)),
     );
@@ -111,7 +114,10 @@ export function nodeFindings(
   };
 }
 
-/** Replaces control characters, because messages quote annotations and are printed on terminals. */
+/**
+ * Builds the list that `status` shows. Control characters are replaced, because the messages quote
+ * users' annotations and are printed on terminals.
+ */
 function listOf(all: readonly ControllerFinding[]): FindingList {
   const first = all.slice(0, MAX_LISTED).map(({ subject, message }) => ({
     subject,

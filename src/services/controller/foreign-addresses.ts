@@ -9,15 +9,17 @@ export interface ForeignAddress {
   /** The name of the load balancer that has assigned it. */
   readonly balancer: string;
   /**
-   * Its Service has no endpoint, so even a running load balancer may not answer for the address.
+   * Whether the address's Service has no endpoint. Even a running load balancer may then not answer
+   * for the address, so silence proves little.
    */
   readonly isIdle: boolean;
 }
 
 export interface Answered extends Answerer {
   /**
-   * Set if nothing answers for the address itself, but the host answers for this other address of
-   * the same load balancer. That load balancer may thus still run, and answer for both again.
+   * Set if nothing answers for the address itself, but a host answers for another address of the
+   * same load balancer. The value is that other address. Its answer suggests that the load balancer
+   * still runs, and may resume answering for the silent address.
    */
   readonly insteadOf?: string;
 }

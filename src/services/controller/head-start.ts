@@ -1,6 +1,7 @@
 /**
- * While another load balancer may still run, it gets a head start: Holdfast waits before it gives a
- * Service an address, so that the other one can serve the Service first. This times those waits.
+ * While another load balancer may still be running, it gets a head start: Holdfast waits before it
+ * gives a Service an address, so that the other load balancer can serve the Service first. This
+ * file keeps the timers for those waits.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 

@@ -8,25 +8,27 @@ import type { Outcome } from './outcome.ts';
 import type { ControllerConfig } from './protocol.ts';
 
 /**
- * The pause between two passes over the Services. It also lets a move finish before it is reported.
+ * The pause between two passes over the Services. A VIP that is moving usually has its new holder
+ * by the end of the pause, so the brief gap is not reported.
  */
 const PAUSE_MS: Millis = 500;
 /** An unchanged Event is repeated this often, because Kubernetes deletes an Event after an hour. */
 const REPEAT_MS: Millis = 45 * 60_000;
 const CHECK_MS: Millis = 60_000;
 /**
- * How long a VIP may lack a holder before an Event says so. This outlasts an agent's restart, whose
- * stop alone can take 3 s. A new VIP has a holder much sooner.
+ * How long a VIP may lack a holder before an Event says so. The delay keeps two normal gaps from
+ * causing a warning: an agent's restart, in which stopping alone can take 3 s, and the much shorter
+ * wait of a new VIP for its first holder.
  */
 const UNHELD_EVENT_DELAY_MS: Millis = 10_000;
 /**
- * While members are starting, a Service's first warning is put off for at most this long. A start
- * can include the pull of the image.
+ * While members are still starting, the first warning that a Service has no holder is put off for
+ * at most this long. The time is generous because a pod's start can include pulling its image.
  */
 const STARTUP_MS: Millis = 120_000;
 /**
- * The time that a starting member is given after it was last seen starting. It covers the time
- * between two checks, and the member's first probe of its service proxy.
+ * Warnings stay put off for this long after a member was last seen starting. That covers the time
+ * between two checks, and the time that the member needs for its first probe of its service proxy.
  */
 const SETTLE_MS: Millis = 15_000;
 
@@ -108,7 +110,10 @@ export class HolderEvents {
     }
   }
 
-  /** Whether a member's agent does not run yet, or a Node still lacks its pod of the chart. */
+  /**
+   * Whether members may still be starting: some member's agent does not run yet, or some Node does
+   * not have its Holdfast pod from the Helm chart yet.
+   */
   #awaitsMembers(): boolean {
     const { pod, nodeIds, deadNodes } = this.#deps.config();
     if (deadNodes !== undefined && deadNodes.silent.length > 0) return true;
@@ -133,8 +138,9 @@ export class HolderEvents {
   }
 
   /**
-   * Why no member may hold the VIP, if the cause lies in Kubernetes, such as the lack of a ready
-   * pod. Unlike an agent's restart, such a cause does not pass by itself.
+   * Returns why no member may hold the VIP, if the cause lies in Kubernetes, such as the lack of a
+   * ready pod. Such a cause is told apart from a restarting agent because it does not pass by
+   * itself.
    */
   #whyNoCandidate(address: string): string | null {
     const { config, allocations } = this.#deps;
