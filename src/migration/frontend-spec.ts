@@ -45,8 +45,9 @@ export function frontendSpecOf(
 }
 
 /**
- * The allow-list of the frontend on `vip`. The spec requires an entry of the VIP's address family.
- * If the old list has none, it becomes just the VIP, which likewise admits no other host.
+ * The allow-list of the frontend on `vip`. The spec requires at least one entry of the VIP's
+ * address family. An old list without such an entry admitted no client of that family, so it is
+ * replaced by a list of just the VIP itself, which admits no other host either.
  */
 function sourcesOf(
   old: OldFrontend,

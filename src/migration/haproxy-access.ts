@@ -3,8 +3,10 @@ import { type Findings, isSource } from './balancer.ts';
 import { type Line, startingWith } from './haproxy-syntax.ts';
 
 /**
+ * The source addresses that the rules accept.
  * @param proxies the lines of the frontend, and of its backend if that is another section
- * @returns null if all clients are accepted, or if `findings` rejects the rules
+ * @returns null if all clients are accepted. Also null if the rules cannot be translated, which is
+ *   then recorded in `findings`.
  */
 export function allowedSources(
   proxies: readonly (readonly Line[])[],
@@ -41,7 +43,7 @@ function allowListOf(rules: readonly Line[], lines: readonly Line[]): readonly s
       if (action !== 'reject' && action !== 'silent-drop') return null;
       if (mode === undefined) return [];
       if (mode === 'unless') return anyOf(condition, lines);
-      // `if !a !b` equals `unless a || b`.
+      // A rule `reject if !a !b` means the same as `reject unless a || b`, so it allows a and b.
       const [before, ...terms] = condition.join(' ').split('!');
       if (mode !== 'if' || before !== '') return null;
       return union(terms.map((term) => sourcesOf(term, lines)));

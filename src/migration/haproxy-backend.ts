@@ -62,8 +62,9 @@ export function backendOf(section: ProxySection, findings: Findings): Backend {
 }
 
 /**
- * The directives that enable retries. Of each kind, the last line counts. `retries 0` and `retry-on
- * none` turn all retries off.
+ * The directives with which the backend retries failed connections. If a directive occurs several
+ * times, its last line counts. The result is empty after `retries 0` or `retry-on none`, which turn
+ * all retries off.
  */
 function retriesOf({ all }: ProxySection): readonly Directive[] {
   const last = (pattern: RegExp): Line | undefined =>

@@ -13,7 +13,7 @@ import { keywords, type Place, wholeNumber } from './source.ts';
 
 export type Options = ReadonlyMap<string, string>;
 
-/** The part of a check that the backend defines. */
+/** The settings of a health check that come from the backend section, and not from a server. */
 export interface Probe {
   /** Null for a TCP check. */
   readonly http: { readonly path: string; readonly status: number | null } | null;
@@ -98,8 +98,9 @@ function requestOf(
   const expect = rules.get('expect');
   const expected = expect?.words.slice(2).join(' ') ?? '';
   const status = wholeNumber(/^r?status (\d+)$/.exec(expected)?.[1], 100, 599);
-  // A healthy Kubernetes endpoint answers "ok" with status 200, and never with another 2xx or 3xx
-  // status. For its paths, expecting status 200 is therefore an exact translation.
+  // By default HAProxy accepts any 2xx or 3xx status, while Holdfast expects one status, 200. For
+  // Kubernetes' health paths that makes no difference, because a healthy server always answers "ok"
+  // with status 200. So they need no finding.
   const isExact = kubernetesPath.test(path) && ['', 'string ok'].includes(expected);
   if (status === null && !isExact) {
     if (expect) findings.reject(expect, 'a health check can expect only one status code');

@@ -82,8 +82,9 @@ export const serverOptions: OptionSyntax = {
 };
 
 /**
- * The options of a line from word `start` on, in order; a flag has an empty value. Stops at the
- * first unknown option, because the word after it may be a secret.
+ * The options of a line from word `start` on, in order. An option that takes no value gets an empty
+ * one. Parsing stops at the first unknown option, because the next word may be its secret value,
+ * which must not be reported as another unknown option.
  */
 export function optionsOf(
   line: Line,

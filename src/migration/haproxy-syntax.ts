@@ -22,9 +22,9 @@ export interface ProxySection extends Section {
   readonly all: readonly Line[];
 }
 
-/** A `defaults` section is limited, because its lines are copied into every proxy section. */
+/** The most lines in a `defaults` section, which is copied into every proxy section. */
 const MAX_DEFAULT_LINES = 1_000;
-/** A section's name is limited, because every finding about the section repeats it. */
+/** The longest name of a section. Every finding about the section repeats the name. */
 const MAX_NAME_CHARS = 512;
 
 const kinds = new Set(

@@ -1,6 +1,6 @@
 /**
- * Reads the frontends of a haproxy.cfg. A frontend is migrated whole or not at all: one directive
- * that Holdfast cannot reproduce leaves it with HAProxy.
+ * Reads the frontends of a haproxy.cfg. A frontend is migrated whole or not at all: if Holdfast
+ * cannot reproduce even one of its directives, HAProxy keeps serving that frontend.
  */
 import {
   Findings,
@@ -102,7 +102,7 @@ function bindsOf(proxy: ProxySection, findings: Findings): readonly Bind[] {
     const options = new Map(optionsOf(line, 2, bindOptions, findings));
     return addresses.map((text) => {
       const plain = text.replace(/^ipv6@\*?(?=:\d+$)/, '::').replace(/^ipv[46]@/, '');
-      // Linux sockets are dual-stack by default.
+      // On Linux, a socket bound to `::` also accepts IPv4 clients, unless it is `v6only`.
       const listener = listenerAt(plain, !options.has('v6only'));
       if (listener === null) findings.reject(line, 'it binds a name, port range or Unix socket');
       return { ...placeOf(line), listener };

@@ -67,7 +67,7 @@ export function review(
   });
 }
 
-/** Everything except the content of `virtual_server` blocks. */
+/** Reports the unknown directives of the whole file, except inside `virtual_server` blocks. */
 export function reviewFile(block: readonly Statement[]): readonly Remark[] {
   return [
     ...review(block, known.file),

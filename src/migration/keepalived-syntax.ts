@@ -140,7 +140,10 @@ function addWords(reading: Reading, words: readonly string[], place: Place): voi
   }
 }
 
-/** Markers that distinguish unquoted braces from quoted ones. */
+/**
+ * The tokens for unquoted braces, which open and close a block. The NUL prefix tells them from a
+ * quoted brace, which is an ordinary word.
+ */
 const OPENS = '\u0000{';
 const CLOSES = '\u0000}';
 

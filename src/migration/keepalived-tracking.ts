@@ -1,4 +1,7 @@
-/** Decides whether health checks replace the scripts and processes that keepalived tracks. Pure. */
+/**
+ * keepalived can *track* a script or process, and give up the VIP when it fails. This file decides
+ * whether Holdfast's health checks make such tracking unnecessary. Pure.
+ */
 import type { FrontendSpec } from '../cluster/spec/spec.ts';
 import { all, find, type Statement } from './keepalived-syntax.ts';
 
@@ -56,12 +59,13 @@ export function trackedChecksIn(block: readonly Statement[]): TrackedCheck[] {
  * The scripts and processes that a VRRP instance tracks and that no health check replaces, because
  * they watch a port or process that does not belong to the instance's frontends.
  *
- * A script is opaque if its command does not show what it watches. It is normally assumed to watch
- * the load balancer. But a load balancer that binds a wildcard may be meant for another instance's
- * VIP. In that case, an opaque script is returned too if another instance has a check that could be
- * the one for the load balancer.
+ * A script is *opaque* if its command does not show what it watches. It is normally assumed to
+ * watch the load balancer, and so counts as replaced. The exception is a load balancer that binds
+ * only a wildcard address, while another instance, which does not track this script, has a check
+ * that could be watching it. The load balancer may then be meant for that other instance's VIP, so
+ * the opaque script counts as not replaced.
  *
- * @param statusPorts the ports on which the old load balancer reports on itself
+ * @param statusPorts the ports of the old load balancer's own status pages
  */
 export function unreplacedChecks(
   instance: TrackingInstance,

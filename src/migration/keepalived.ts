@@ -40,7 +40,7 @@ export interface VrrpInstance extends Place {
   readonly peers: readonly string[];
   /** The multicast group. Absent if it is the standard one. */
   readonly group?: string;
-  /** The addresses in its advertisements. */
+  /** The addresses that the instance lists in its VRRP advertisements. */
   readonly addresses: readonly OldAddress[];
   readonly excluded: readonly OldAddress[];
   /** Tracked scripts and processes. */
@@ -58,8 +58,8 @@ export interface Keepalived {
 
 const MAX_INSTANCES = 255;
 /**
- * The most addresses in an advertisement, by IP version. Their count must fit one byte, and the
- * packet must fit an MTU of 1,500.
+ * The most addresses in one VRRP advertisement, by IP version. For IPv4 the limit is the one-byte
+ * count field. For IPv6 it is the packet's size, which must fit an MTU of 1,500.
  */
 const maxAdvertised = { 4: 255, 6: 90 } as const;
 
@@ -134,7 +134,7 @@ function instanceOf(statement: Statement, globals: Globals, remarks: Remark[]): 
   };
 }
 
-/** The statement, unless its value turns it off. */
+/** Returns the statement, or undefined if its value turns the setting off, as `off` does. */
 function enabled(statement: Statement | undefined): Statement | undefined {
   return /^(?:off|false|no|never)$/.test(statement?.words[1] ?? '') ? undefined : statement;
 }

@@ -34,7 +34,7 @@ export interface LeaseName {
 }
 
 export interface KubeVip extends KubernetesTool {
-  /** The first VIP; empty if it serves only Services. */
+  /** The first VIP. Empty if this kube-vip serves only Services. */
   readonly address: string;
   readonly vips: readonly VipSpec[];
   /** Set instead of `vips` if the VIP is a DNS name, which the caller resolves. */
@@ -64,7 +64,7 @@ export interface Installation {
   readonly settings: Settings;
   readonly isStaticPod: boolean;
   readonly duties: readonly string[];
-  /** The fields that keep its pods off some nodes. */
+  /** The fields, such as `nodeSelector`, that keep kube-vip's pods off some nodes. */
   readonly nodeLimits: readonly Field[];
 }
 
@@ -257,8 +257,8 @@ function servicesOf(
 }
 
 /**
- * How the spec announces a routed VIP or pool. Without an election, every kube-vip pod announces
- * the route, which corresponds to `ecmp`.
+ * The spec's settings for announcing a routed VIP or pool. If kube-vip holds no election, all of
+ * its pods announce the route at once, which Holdfast reproduces with `ecmp`.
  */
 function announced({ announce }: Mode, isElected: boolean): Announcement {
   return announce === undefined ? {} : { announce, ...(!isElected && { ecmp: true }) };

@@ -19,9 +19,9 @@ interface LeaseObject {
   };
 }
 
-/** kube-vip's retry period. */
+/** How often the Lease is renewed. This equals kube-vip's retry period. */
 const RENEW_EVERY_MS: Millis = 2_000;
-/** kube-vip's lease duration. */
+/** The duration written with each renewal. This equals kube-vip's lease duration. */
 const USUAL_SECONDS = 15;
 /**
  * The duration that `leave` writes. It keeps kube-vip from taking the Lease back until every host
@@ -79,8 +79,8 @@ export class LeaseHolder {
   }
 
   /**
-   * Stops renewing, after a last write with a long duration, so that the Lease stays ours until it
-   * is handed over.
+   * Stops renewing the Lease. A last write gives it a long duration, so that no kube-vip can take
+   * it until {@link handTo} names a new holder.
    */
   async leave(): Promise<void> {
     await this.#close();

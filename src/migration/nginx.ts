@@ -129,7 +129,8 @@ function frontendsOf(
   const scope = { block: [...inherited, ...server.block] };
   const [pass] = all(server, 'proxy_pass');
   const upstream = upstreams.get(pass?.words[1]);
-  // The listeners of one `server` block share its list of backends.
+  // Each listener of a `server` block gets a copy of the block's backends. `expansion` counts the
+  // copied lines, and refuses a file that would expand to too many.
   expansion.add(server, scope.block.length + (upstream?.block.length ?? 0));
   for (const directive of scope.block) {
     const [keyword = ''] = directive.words;

@@ -1,4 +1,4 @@
-/** Builds the spec that does what the old tools do, and the findings about the rest. Pure. */
+/** Builds a spec that does what the old tools do, with findings for what it cannot do. Pure. */
 
 import { abridged } from '../base/words.ts';
 import { defaultHealthCheck, MAX_FRONTENDS, MAX_VIPS } from '../cluster/spec/defaults.ts';
@@ -29,9 +29,9 @@ type VipPort = Pick<FrontendSpec, 'vip' | 'port'>;
 export interface Plan {
   readonly spec: Spec;
   readonly remarks: readonly Remark[];
-  /** What each old load balancer must keep running for. */
+  /** For HAProxy and nginx: what is not migrated, so that the program must keep serving it. */
   readonly left?: Readonly<Record<BalancerProgram, readonly string[]>>;
-  /** Ports of the VIPs that an old load balancer keeps. */
+  /** The ports of the VIPs that are not migrated, and that HAProxy or nginx goes on serving. */
   readonly otherPorts?: readonly VipPort[];
   /**
    * True if the frontends are a guess, because no load balancer's file was read. `migrate run` then
@@ -190,8 +190,9 @@ interface Balancing {
 }
 
 /**
- * Adds a finding for each VRRP instance whose tracked scripts no health check replaces, or whose
- * frontends are only a guess. In both cases, no file describes the service behind the VIP.
+ * Adds a finding for a VRRP instance in two cases: it tracks a script that no health check
+ * replaces, or its frontends are only a guess. Either means that the VIP may serve something that
+ * the old tools' files do not describe, and that the plan therefore does not cover.
  */
 function withTracking(
   remarks: readonly Remark[],
@@ -228,13 +229,14 @@ function withTracking(
       : `${instance.addresses[0]?.address} has no frontend for what ${abridged(names)} checks`;
     return [blocker(instance, what, `${cause}, so no health check replaces its tracking`)];
   });
-  // Every tracked script already has a note which says that health checks replace it. The note is
-  // dropped where that is not true.
+  // Each tracked script was given a note earlier, which says that health checks replace it. Drop
+  // that note for the scripts that turned out not to be replaced.
   return [...remarks.filter(({ what }) => !unreplaced.has(what)), ...blockers];
 }
 
 /**
- * Sorts the findings by file and line, and drops the repetitions that inherited directives cause.
+ * Sorts the findings by file and line, and drops duplicates. Those arise when several sections
+ * inherit the same directive, and each reports it.
  */
 function ordered(remarks: readonly Remark[]): readonly Remark[] {
   const distinct = new Map(remarks.map((each) => [JSON.stringify(each), each]));
@@ -262,7 +264,7 @@ function apiServerAt(
   };
 }
 
-/** The old tool's name, made valid and unique. */
+/** Turns the name of an old frontend into one that is valid in the spec and not in `names`. */
 function nameFor(old: string, names: Set<string>): string {
   const base = old.replace(/[^a-zA-Z0-9._-]/g, '-').replace(/^[^a-zA-Z0-9]+/, '') || 'frontend';
   const short = base.slice(0, 56);

@@ -1,7 +1,8 @@
 /**
- * The record of a migration that can still be rolled back. It says what was added to the spec. It
- * also has the settings of the old tool's election, in which the agent takes part so that the old
- * tool does not take the VIP back. It may contain a password.
+ * The file that records a migration while it can still be rolled back. It lists what was added to
+ * the spec. It also has the settings of the old tool's election, which may include a password. The
+ * agent uses them to take part in that election, so that the old tool on other hosts does not take
+ * the VIP back.
  */
 import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import * as z from 'zod';
@@ -44,7 +45,7 @@ export interface MigrationRecord {
   } | null;
   /** Present if the old tool runs in Kubernetes, as kube-vip and MetalLB do. */
   readonly kubernetes?: KubernetesRecord | undefined;
-  /** Frontends that only HAProxy can serve. */
+  /** The frontends that were not migrated, and that HAProxy must therefore go on serving. */
   readonly left: readonly string[];
   readonly leftWithNginx?: readonly string[] | undefined;
   /** The old tools' configuration files. */

@@ -15,8 +15,9 @@ export function retryNotes(old: OldFrontend): readonly Remark[] {
 }
 
 /**
- * How retries differ after the migration. Null if they do not: a frontend with the PROXY protocol
- * uses the `proxy` data path, which retries as the old tool does.
+ * Describes how retries will differ after the migration. Returns null if they will not, as for a
+ * frontend with the PROXY protocol. Such a frontend gets the `proxy` data path, which retries as
+ * the old tool does.
  */
 function fateOfRetries({ scheduler, servers, proxyProtocol }: OldFrontend): string | null {
   if (servers.filter(({ backup, disabled }) => !backup && !disabled).length < 2) {

@@ -37,7 +37,7 @@ export function append<T>(list: T[], items: readonly T[]): void {
   for (const item of items) list.push(item);
 }
 
-/** The largest real files have a few thousand lines. */
+/** The most lines that a file may have. The largest real files have a few thousand. */
 const MAX_LINES = 50_000;
 
 export function linesOf(text: string, file: string): readonly string[] {
@@ -46,13 +46,17 @@ export function linesOf(text: string, file: string): readonly string[] {
   throw refused({ file, line: MAX_LINES }, `it has more than ${MAX_LINES} lines`);
 }
 
-/** Enough for the most frontends that a spec can have, each with the most backends. */
+/**
+ * The limit for {@link Expansion}. It is enough for the most frontends that a spec can have, each
+ * with the most backends.
+ */
 const MAX_EXPANDED_LINES = 600_000;
 
 /**
- * Many listeners can share one backend, and each listener gets its own copy of the backend's
- * servers. A short file can therefore describe millions of servers, so a reader counts the lines
- * that it is about to read again or to copy.
+ * Limits the work that one file can cause. Many listeners can share one backend, and each listener
+ * gets its own copy of the backend's servers, so a short file can describe millions of servers. A
+ * parser therefore calls `add` before it rereads or copies lines, and the file is refused once the
+ * total is too large.
  */
 export class Expansion {
   #lines = 0;

@@ -1,6 +1,6 @@
 /**
- * Takes part in keepalived's election by advertising the highest priority, so that every other
- * router stays or becomes a backup and releases the address.
+ * Takes part in keepalived's VRRP election by advertising the highest priority. Every keepalived
+ * that hears this stays or becomes a backup, and releases the VIP.
  */
 
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -20,8 +20,9 @@ export type OpenElectionSocket = (election: Election) => ElectionSocket;
 /** The highest priority, which normally configured routers do not use. */
 const HIGHEST = 255;
 /**
- * After the VRRP master resigns, a backup takes over in as little as 1% of the advertisement
- * interval. While that can happen, Holdfast advertises at this shorter interval.
+ * When the VRRP master resigns, a backup keepalived takes over in as little as 1% of the
+ * advertisement interval, unless it hears another master first. So while the old master may resign,
+ * Holdfast advertises at this much shorter interval.
  */
 export const FAST_ADVERT_MS: Millis = 10;
 
@@ -75,7 +76,7 @@ export class VrrpAdvertiser {
     this.#round();
   }
 
-  /** Stops advertising. The other routers detect that by timeout. */
+  /** Stops advertising. The keepaliveds notice when their wait for an advertisement times out. */
   close(): void {
     if (this.#isStopped) return;
     this.#isStopped = true;

@@ -29,7 +29,10 @@ export async function deriveBootstrapKey(text: string): Promise<string> {
   return (await derive(secret, 'holdfast-bootstrap', 32)).toString('hex');
 }
 
-/** Null if the file is missing, unreadable or damaged: an empty key must never be accepted. */
+/**
+ * Reads the stored key. Returns null if the file is missing, unreadable or damaged, so that an
+ * empty file is never used as a key that anyone could guess.
+ */
 export async function readBootstrapKey(folder: string): Promise<string | null> {
   const key = await readFile(join(folder, fileName), 'utf8').catch(() => '');
   return /^[0-9a-f]{64}$/.test(key) ? key : null;

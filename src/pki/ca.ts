@@ -21,7 +21,7 @@ const MIN_RSA_BITS = 2_048;
 export interface Ca {
   /** PEM. */
   readonly certificate: string;
-  /** PEM; null where this node cannot sign. */
+  /** The private key in PEM. Null on a member that does not have it, and so cannot sign. */
   readonly key: string | null;
   /** `sha256:HEX` of the public key. */
   readonly hash: string;
@@ -61,7 +61,7 @@ export function loadCa(options: {
   };
 }
 
-/** What a running member adds when it signs for other hosts. */
+/** What the signer needs from a running member in order to sign certificates for other hosts. */
 export interface SigningMember {
   readonly endorser: Endorser;
   /** Throws if the wall clock is evidently wrong. */
@@ -69,9 +69,9 @@ export interface SigningMember {
 }
 
 /**
- * A signer that loads the X.509 library on first use.
+ * Creates a signer that loads the X.509 library on first use.
  *
- * @param source a function if the CA can be rotated while the signer is in use
+ * @param source the CA, or a function that returns the current CA if it can be rotated meanwhile
  */
 export function certificateSigner(
   source: Ca | (() => Ca),
@@ -102,9 +102,10 @@ export function certificateSigner(
         });
       }
       const { admits, nodeId: id, clusterId } = request;
-      // An endorsement is this member's signed statement that it admitted the new member. With it,
-      // members that do not know the new one yet accept it as their leader. A speaker never leads,
-      // so it gets none.
+      // An endorsement is this member's signed statement that it admitted the new member. A member
+      // that was offline during the join does not know the new member's key. If the new member has
+      // become leader, the endorsement lets that member accept it. A speaker never leads, so it
+      // gets no endorsement.
       const endorsement =
         admits?.joinsAs === 'speaker'
           ? ''

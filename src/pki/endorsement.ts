@@ -18,8 +18,8 @@ export const endorsementScheme = 'holdfast-endorsement:';
 export const MAX_ENDORSEMENT_LINKS = 16;
 
 /**
- * Every signature covers a scope and the subject's id. A chain of CAs uses this value for both. A
- * chain of members uses the cluster's id as its scope.
+ * Every signature in a chain covers two strings: a scope, and the ID of the endorsed subject. In a
+ * chain of members, the scope is the cluster's ID. In a chain of CAs, both are this constant.
  */
 export const caScope = 'ca';
 
@@ -80,8 +80,8 @@ export function isEndorsed(
   const path: { readonly link: Link; readonly subject: Party }[] = [];
   for (const link of linksOf(endorsement).map(parseLink)) {
     if (path.length > 0 && !link.mayEndorse) return false;
-    // The links are collected in reverse, so that verification begins at the trusted signer. An
-    // invented chain then fails at the first signature check.
+    // The links are collected in reverse, so that verification begins at the trusted signer. A
+    // forged chain then fails at the first signature check, and costs no further checks.
     path.unshift({ link, subject: path[0]?.link.signer ?? subject });
     const trust = trustIn(link.signer);
     if (trust === 'unknown') continue;

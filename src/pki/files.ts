@@ -15,8 +15,9 @@ import { isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
 
 const FOLDER_MODE = 0o700;
 /**
- * When the CA is replaced, this file holds the new CA and node certificate until each has been
- * written to its own file, so that the replacement can be completed after a crash.
+ * A CA switch must replace several files together. Their new contents are first written to this
+ * journal file, which stays until all of them are replaced. After a crash, the switch is completed
+ * from the journal.
  */
 const journalName = 'ca-switch.json';
 const stagedPrefix = 'staged-ca-';
@@ -49,8 +50,9 @@ export function pkiPaths(folder: string): PkiPaths {
 }
 
 /**
- * Reads and checks everything: each file is intact, the node's key matches its certificate, and our
- * CA signed it. Validity periods are not checked here: an expired node must still start.
+ * Reads this node's certificates and keys. It checks that each file is intact, that the node's key
+ * matches its certificate, and that the stored CA signed that certificate. It does not check
+ * validity periods, because a node with an expired certificate must still start.
  *
  * @throws OperatingError `pki-missing`, `pki-unreadable`, `pki-corrupt`, `pki-key-mismatch`,
  *   `pki-foreign`, and those of {@link loadCa}
@@ -130,7 +132,7 @@ export function writePki(
   if (parts.certificate !== undefined) writeWhole(paths.certificate, parts.certificate);
 }
 
-/** Files that are only usable together. */
+/** The contents of the files that a CA switch replaces. They are only usable as a set. */
 interface CaSwitch {
   readonly caCertificate: string;
   readonly caKey: string | null;

@@ -37,7 +37,7 @@ export type Verification =
   | { readonly ok: true; readonly time: TimeValidity; readonly certificate: NodeCertificate }
   | { readonly ok: false; readonly reason: 'foreign-ca' | 'not-a-node-certificate' };
 
-/** Whether `id` can be a cluster's or a node's id: it appears in names of certificates. */
+/** Whether `id` is valid as a cluster's or a node's ID, which is embedded in certificate names. */
 export function isIdentifier(id: string): boolean {
   return idPattern.test(id);
 }

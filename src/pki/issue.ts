@@ -1,6 +1,7 @@
 /**
- * Making certificates: the cluster's CA, requests, and node certificates signed by the CA. The only
- * importer of the X.509 library, which costs a process some 15 MB and 40 ms: load it lazily.
+ * Creates the cluster's CA, certificate requests, and node certificates signed by the CA. This is
+ * the only file that imports the X.509 library. Loading that costs a process some 15 MB and 40 ms,
+ * so import this file only when it is needed.
  */
 import 'reflect-metadata';
 import {
@@ -21,7 +22,7 @@ import { backdateMs, CA_LIFE_MS, NODE_LIFE_MS } from './validity.ts';
 
 export { backdateMs, CA_LIFE_MS, NODE_LIFE_MS };
 
-/** A request with the longest endorsement is about 6 KB. */
+/** The size limit for a certificate request. One with the longest endorsement chain has 6 KB. */
 const MAX_REQUEST_CHARS = 8_192;
 const serverAuth = '1.3.6.1.5.5.7.3.1';
 const clientAuth = '1.3.6.1.5.5.7.3.2';
@@ -55,8 +56,8 @@ export async function createCa(options: {
   // file cannot end up in the bundle.
   const issuer = parent && new x509.X509Certificate(new X509Certificate(parent.certificate).raw);
   const signing = await signingKey(parent?.key ?? key);
-  // The key's hash makes the name unique. The parent may be a former CA of the same cluster, which
-  // would otherwise have the same name.
+  // The new CA's name includes the hash of its key. Without that, it would have the same name as
+  // its parent if the parent is a former CA of the same cluster.
   const subject = commonName(`holdfast-ca ${keyHash.slice(0, 8)} ${options.clusterName}`);
   const certificate = await x509.X509CertificateGenerator.create({
     serialNumber: serialNumber(),
@@ -122,7 +123,8 @@ function endorsementExtensions(endorsement = ''): x509.Extension[] {
 
 /**
  * The endorsement (see endorsement.ts) that a certificate request carries. It can be copied into
- * the certificate unchecked, because whoever relies on it verifies its own signatures.
+ * the certificate unchecked, because a member that later relies on the endorsement verifies the
+ * signatures in it.
  */
 function requestedEndorsement(request: x509.Pkcs10CertificateRequest): string | undefined {
   const access = request.extensions.find(
@@ -163,8 +165,9 @@ export interface NodeCertificateRequest {
 }
 
 /**
- * Signs a node certificate (PEM) for one year, or less where the CA ends earlier. Of the request
- * only the key and the endorsement are used: every name comes from the signer.
+ * Signs a node certificate (PEM) that is valid for one year, or until the CA expires if that is
+ * sooner. Only the public key and the endorsement are taken from the certificate request. All names
+ * come from the signer, so a requester cannot choose its identity.
  *
  * @throws OperatingError `bad-request` for an unusable request.
  */
@@ -252,7 +255,7 @@ async function keyPair(privatePem: string): Promise<webcrypto.CryptoKeyPair> {
   };
 }
 
-/** Imports a CA's private key for signing. It may be the operator's own, and so EC or RSA. */
+/** Imports a CA's private key for signing. The operator's own CA may have an EC or an RSA key. */
 async function signingKey(privatePem: string): Promise<{
   readonly key: webcrypto.CryptoKey;
   readonly algorithm: { readonly name: string; readonly hash: string };

@@ -28,7 +28,7 @@ export interface IssuerReply {
 
 /**
  * The thread ends after this long without a call, which frees its memory. It does not end at once,
- * because hosts tend to join together.
+ * because hosts tend to join together, and each would have to wait for a new thread.
  */
 const IDLE_MS: Millis = 3_000;
 

@@ -1,6 +1,7 @@
 /**
  * Renews the node certificate, for the same key, at two thirds of its lifetime or when the CA
- * changes. Checks at startup and hourly; after a failure or with a wrong clock, every minute.
+ * changes. Whether a renewal is due is checked at startup and then hourly. After a failure, or
+ * while the clock seems wrong, it is checked every minute.
  */
 import { X509Certificate } from 'node:crypto';
 import { defined } from '../base/assert.ts';
@@ -25,8 +26,8 @@ export interface RenewalDeps {
   readonly name: string;
   readonly issuer?: Issuer;
   /**
-   * The CA on disk. A renewed certificate that another CA has signed is refused, because the agent
-   * could not start with it.
+   * Returns the CA that is stored on disk. A renewed certificate is refused if a different CA has
+   * signed it, because the agent's next start would reject that certificate.
    */
   readonly ca?: () => Ca;
   /** Whether the wall clock is right even though the certificate is dated in the future. */
@@ -63,9 +64,10 @@ export class Renewal {
   }
 
   /**
-   * Renews now. Rejects with the signer's error or `bad-answer`, and then keeps the certificate.
+   * Renews the certificate now. On failure, it keeps the old certificate, and rejects with the
+   * signer's error or `bad-answer`.
    *
-   * @param newCa installed together with the certificate that it signs
+   * @param newCa in a CA rotation, the CA that signs the new certificate and is installed with it
    */
   async renew(newCa?: Ca): Promise<NodeCertificate> {
     const { folder, name, keys, sign, onRenewed, log, issuer = inlineIssuer } = this.#deps;
@@ -99,9 +101,9 @@ export class Renewal {
   async #check(): Promise<void> {
     const { clock, log, folder, isClockConfirmed } = this.#deps;
     const { certificate } = this;
-    // If the certificate is not valid yet, this host's clock is probably in the past, as without a
-    // hardware clock. A renewal dated by that clock would replace a good certificate with an
-    // expired one, so it happens only if the clock is confirmed to be right.
+    // If the certificate is not valid yet, this host's clock is probably in the past, as on a host
+    // without a hardware clock. A renewal dated by that clock would replace a good certificate with
+    // an expired one. So such a certificate is renewed only if the clock is confirmed to be right.
     const isEarly = clock.wallNow() < certificate.notBeforeMs;
     let delayMs = isEarly ? RETRY_MS : CHECK_EVERY_MS;
     try {

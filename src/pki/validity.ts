@@ -11,9 +11,9 @@ export const NODE_LIFE_MS: Millis = 365 * DAY_MS;
 export const backdateMs: Millis = DAY_MS;
 
 /**
- * Whether this host's clock appears to be right. If its own certificate is dated in the future,
- * either its clock is behind or the signer's clock was ahead. Its clock counts as right if most
- * other members' certificates are valid at the time that it shows.
+ * Whether this host's clock appears to be right. The question arises when this host's certificate
+ * is dated in the future: either this host's clock is behind, or the signer's clock was ahead. This
+ * host's clock counts as right if, by that clock, most other members' certificates are valid now.
  */
 export function peersConfirmClock(peerExpiries: readonly Millis[], wallNowMs: Millis): boolean {
   const valid = peerExpiries.filter((notAfterMs) => {

@@ -26,9 +26,10 @@ export interface PodApi extends Pick<Api, 'call'> {
   /** Null if it does not exist. */
   get<T extends Stored>(collection: Collection, name: string): Promise<T | null>;
   /**
-   * Creates the object, or replaces `previous`. False if another pod was first.
+   * Creates the object, or replaces `previous`. Returns false if another pod has created or changed
+   * the object in the meantime.
    *
-   * @param previous as {@link get} returned it
+   * @param previous the object as {@link get} returned it, or null to create it
    */
   put(
     collection: Collection,
@@ -93,9 +94,9 @@ export function isAccountDeleted(api: PodApi): Promise<boolean> {
 }
 
 /**
- * Whether the API no longer lets the pod read its join Secret. This shows an uninstall sooner than
- * {@link isAccountDeleted}: the pod's RBAC role is deleted at once, while its token may work for 10
- * s more.
+ * Whether the API no longer lets the pod read the Secret with which speakers join. This detects an
+ * uninstall sooner than {@link isAccountDeleted} does, because the pod's RBAC role is deleted at
+ * once, while its token may work for another 10 seconds.
  */
 export function hasLostRole(api: PodApi, joinSecret: string): Promise<boolean> {
   return api

@@ -1,8 +1,8 @@
 /**
  * The periodic work of a Holdfast pod, such as keeping its Kubernetes objects current and noticing
- * that its member was removed. It runs in the agent's process, and calls the agent through the
- * admin socket. Nothing waits for it, so a failure of the Kubernetes API delays only this work. It
- * must not block the event loop.
+ * that its member was removed. This work calls the agent through the admin socket. The agent never
+ * waits for it, so a failure of the Kubernetes API does not affect the agent. But both run in one
+ * process, so this work must not block the event loop.
  */
 import { type Millis, sleep } from '../base/clock.ts';
 import { describeError, errorCode, OperatingError } from '../base/errors.ts';
@@ -18,7 +18,7 @@ import { type DutyDeps, VoterDuties } from './voter-duties.ts';
 
 const STARTING_MS: Millis = 500;
 const STEADY_MS: Millis = 5_000;
-/** How long a member is without a quorum before it asks whether it was removed. */
+/** A member that has had no quorum for this long asks the voters whether it was removed. */
 const ISOLATION_MS: Millis = 10_000;
 const REPEAT_MS: Millis = 60_000;
 const UNINSTALL_CHECK_MS: Millis = 2_000;

@@ -1,7 +1,7 @@
 /**
- * Decides what a starting pod does with the member data on its host. Pure. A speaker's data can be
- * replaced at any time. A voter's is deleted only if it has never been used or its member has been
- * removed.
+ * Decides what a starting pod does with the member data that it finds on its host. A speaker's data
+ * may be deleted at any time, because a speaker can simply join again. A voter's data is deleted
+ * only if no agent has used it, or if its member has been removed. Pure.
  *
  * The *record* is the ConfigMap `holdfast-cluster`, which names the cluster that the pods belong
  * to.
@@ -40,8 +40,9 @@ export function startStep(role: PodRole, data: HostData, recorded: Recorded): St
   if (data.role === 'speaker') return withSpeakerData(role, data, recorded);
   if (data.isUnused && role === 'speaker') return { kind: 'wipe', reason: 'it is a speaker now' };
   if (recorded.kind === 'unreachable') {
-    // Unused data may be of a cluster that this host has just created, while another host's cluster
-    // got into the record first. Only the API can tell. Used data needs no such check.
+    // Two hosts may each have created a cluster, and only the first to write the record keeps its
+    // cluster. If no agent has used the data yet, this host may be the loser, so it waits until it
+    // can read the record. Data that an agent has used has already passed that check.
     return data.isUnused ? { kind: 'wait', reason: recorded.reason } : { kind: 'run' };
   }
   if (recorded.kind === 'absent') return { kind: role === 'voter' ? 'record' : 'run' };
@@ -66,8 +67,9 @@ function withSpeakerData(role: PodRole, data: HostData, recorded: Recorded): Sta
   }
   if (recorded.kind === 'cluster') return { kind: 'wipe', reason: 'it is a voter now' };
   if (recorded.kind === 'unreachable') return { kind: 'wait', reason: recorded.reason };
-  // The pod is a voter now, but there is no record. The speaker's data is the only sign on this
-  // host that a cluster exists, so it is not wiped.
+  // The pod is a voter, the host has a speaker's data, and there is no record. That data is this
+  // host's only sign that a cluster exists. It is kept, because without it the pod might create a
+  // second cluster.
   return {
     kind: 'refuse',
     reason: `this host is a speaker of cluster ${data.clusterId}, which no voter has recorded`,

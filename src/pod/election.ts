@@ -13,7 +13,10 @@ export class FounderElection {
   readonly #api: Pick<PodApi, 'get' | 'put'>;
   readonly #clock: Clock;
   readonly #name: string;
-  /** Expiry is measured from when this host saw the Lease change, so wall clocks do not matter. */
+  /**
+   * The Lease's last version, and when this host first saw it. The Lease's expiry is counted from
+   * that moment, so the hosts' wall clocks need not agree.
+   */
   #seen: { readonly version: string | undefined; readonly at: Millis } | null = null;
 
   constructor(api: Pick<PodApi, 'get' | 'put'>, clock: Clock, name: string) {
@@ -22,7 +25,10 @@ export class FounderElection {
     this.#name = name;
   }
 
-  /** Acquires or renews the Lease if it can. Returns the holder; null after losing a race. */
+  /**
+   * Acquires or renews the Lease if it can, and returns the name of its holder. Returns null if
+   * another pod has written the Lease at the same time.
+   */
   async holder(): Promise<string | null> {
     const lease = await this.#api.get<V1Lease>('leases', leaseName);
     const now = this.#clock.now();

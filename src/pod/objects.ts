@@ -27,7 +27,7 @@ export interface Invitation {
   readonly peers: readonly Endpoint[];
   readonly caHash: string;
   readonly token: string;
-  /** Null in a Secret that an operator has made. */
+  /** The cluster's ID. Null if an operator, and not a voter pod, has created the Secret. */
   readonly clusterId: string | null;
 }
 
@@ -47,7 +47,10 @@ export async function createRecord(api: PodApi, clusterId: string, peer: string)
   await api.put('configmaps', recordName, { data: { clusterId, peers: peer } }, null);
 }
 
-/** The bootstrap secret, which the first voter pod generates. */
+/**
+ * Returns the bootstrap secret, with which voters join. The first pod that finds its Kubernetes
+ * Secret missing generates it.
+ */
 export async function obtainVoterSecret(api: PodApi): Promise<string> {
   for (;;) {
     const stored = await api.get<V1Secret>('secrets', voterSecretName);

@@ -10,7 +10,10 @@ import { requestAdmission } from '../rpc/join/client.ts';
 import { type ClusterRecord, readInvitation } from './objects.ts';
 import type { DutyDeps } from './voter-duties.ts';
 
-/** True only if a voter with a quorum omits this member, and none with a quorum lists it. */
+/**
+ * Asks the voters for their lists of members. Only voters that have a quorum count. This member was
+ * removed if at least one of them answers, and none of them lists it.
+ */
 export async function isVoterRemoved(
   { config, paths, clock }: DutyDeps,
   { peers }: Pick<ClusterRecord, 'peers'>,
@@ -27,8 +30,9 @@ export async function isVoterRemoved(
 }
 
 /**
- * Finds out by joining again with this speaker's key. If the speaker is still a member, that
- * changes nothing and returns its ID. If it was removed, it is given a new ID.
+ * Whether the cluster has removed this speaker. To find out, the speaker joins again with its
+ * existing key. If it is still a member, the join changes nothing and returns its present ID. If it
+ * was removed, the join returns a new ID.
  */
 export async function isSpeakerRemoved(deps: DutyDeps): Promise<boolean> {
   const { api, settings, config, paths, clock } = deps;

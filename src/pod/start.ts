@@ -1,4 +1,7 @@
-/** `bootstrap --kubernetes`: makes this host a member in the pod's role, or says why it waits. */
+/**
+ * Implements `bootstrap --kubernetes`, with which a pod starts. It makes this host a member in the
+ * pod's role, voter or speaker. While that is not possible, it prints what it is waiting for.
+ */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
@@ -53,7 +56,7 @@ export class PodStart {
   #attempts = 0;
   #wipes = 0;
 
-  /** @param request with `settings`, which replace those in an existing `agent.yaml` */
+  /** @param request its `settings` field replaces the settings in an existing `agent.yaml` */
   constructor(request: InitRequest, settings: PodSettings, deps: Deps) {
     this.#request = request;
     this.#settings = settings;
@@ -107,8 +110,9 @@ export class PodStart {
       case 'wipe':
         printLine(`deleting the data of ${config.node.name} to join again: ${step.reason}`);
         await this.#wipe();
-        // If the join Secret has the ID of one cluster and the addresses of another, every join is
-        // followed by another wipe. The pause slows that loop down.
+        // If the join Secret has the ID of one cluster and the addresses of another, the pod joins,
+        // finds that it is in the wrong cluster, deletes its data, and joins again. The pause slows
+        // that loop down.
         if (this.#wipes++ > 0) await sleep(clock, REJOIN_MS);
         return null;
       case 'wait':
@@ -203,8 +207,9 @@ export class PodStart {
     }
     const { token, caHash } = invitation;
     const request = { ...this.#request, token, caHash, peer, advertise: null, replace: null };
-    // An agent that is installed on the host itself has the same member name as this pod. Its lock
-    // makes the join fail, which would otherwise replace that member.
+    // An agent may also be installed on the host itself, with the same member name as this pod. The
+    // join below would replace that agent's member. A running agent holds this lock, so taking the
+    // lock first makes the pod fail instead.
     const lock = await lockNamespace();
     await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps).finally(() =>
       lock.release(),

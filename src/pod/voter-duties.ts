@@ -25,7 +25,7 @@ import {
 } from './objects.ts';
 import type { PodSettings } from './settings.ts';
 
-/** The speakers' token is replaced after half of this time. */
+/** The lifetime of the token with which speakers join. It is replaced after half of this time. */
 const TOKEN_LIFE_MS: Millis = 30 * 24 * 3_600_000;
 const tokenDescription = 'for speaker pods';
 const RECONNECT_MS: Millis = 15_000;
@@ -64,8 +64,9 @@ export class VoterDuties {
   }
 
   /**
-   * Keeps this host's bootstrap key in line with the voters' Secret. A missing Secret is generated
-   * anew, so deleting it changes the bootstrap secret. Needs no quorum.
+   * Derives this host's bootstrap key anew whenever the bootstrap secret in the voters' Kubernetes
+   * Secret has changed. If that Secret is missing, a new secret is generated, so an operator can
+   * change the secret by deleting the Secret. This works without a quorum.
    */
   async followSecret(): Promise<void> {
     const secret = await obtainVoterSecret(this.#deps.api);
@@ -120,8 +121,9 @@ export class VoterDuties {
   }
 
   /**
-   * Whether the cluster is already connected with this pod's options. Connecting again is avoided,
-   * because it restarts the controller and discards what is known about the service proxies.
+   * Whether Holdfast is already connected to Kubernetes with this pod's options. If so, the pod
+   * does not connect it again, because that would restart the controller and discard what the
+   * cluster knows about the nodes' service proxies.
    */
   async #hasOwnOptions(agent: Operations): Promise<boolean> {
     const { api, settings } = this.#deps;

@@ -81,8 +81,9 @@ export async function readOldTools(context: Host, options: OldToolOptions): Prom
           nameOf(kubeVip),
           options.kubeconfig,
         );
-  // Helm values and the output of `kubectl get` only describe a DaemonSet. Moving such a file away
-  // would not stop kube-vip, so its path is not kept.
+  // kube-vip is normally stopped by moving its manifest away. But Helm values and the output of
+  // `kubectl get` only describe a DaemonSet, and moving such a file would stop nothing. Its path is
+  // therefore left out of `files`.
   const isCopy =
     tool?.installation?.isStaticPod === false && !isDeployedFrom(absolute(kubeVip) ?? '');
   return {
@@ -105,7 +106,8 @@ export async function readOldTools(context: Host, options: OldToolOptions): Prom
 }
 
 /**
- * The recorded paths are absolute, because `rollback` and `finish` may run in another directory.
+ * Makes a path absolute for the migration's record, because `rollback` and `finish` may read the
+ * record from another working directory.
  */
 function absolute(path: string | null): string | null {
   return path === null || path === '-' ? path : resolve(path);
@@ -191,8 +193,9 @@ async function poolsIn(
   const own = await hostAddresses();
   const nodes = nodeAddresses(inventory?.nodes ?? []);
   const ofNodes = nodes.length > 0 ? nodeSubnets(nodes, own) : null;
-  // `migrate plan --resources` often runs on a workstation, whose subnets say nothing about the
-  // cluster. The pools are then compared with the subnets of the Nodes instead.
+  // A finding reports each pool that lies outside the known subnets. Those are normally this host's
+  // subnets. But `migrate plan --resources` often runs on a workstation, whose subnets say nothing
+  // about the cluster, so with that flag the subnets of the Nodes are used.
   const judged = withLinkFindings(tool, options.resources ? ofNodes : hostSubnets(own));
   return {
     ...none,

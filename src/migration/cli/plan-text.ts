@@ -115,7 +115,10 @@ export function leftText(left: Plan['left']): string {
   return line('haproxy') + line('nginx');
 }
 
-/** Text from the old files must not control the terminal or end a YAML comment. */
+/**
+ * Replaces control characters and line breaks in text from the old tool's files. They could
+ * otherwise control the terminal, or end the YAML comment in which the text is printed.
+ */
 function printable(text: string): string {
   return text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?');
 }

@@ -16,8 +16,9 @@ import { type PortResponse, type PortTarget, probePort } from './port-probe.ts';
 const SAMPLES = 3;
 const CONCURRENT_PORTS = 64;
 /**
- * A port counts as changed only if it differs in this many rounds of probes, because data paths and
- * neighbor caches need time to settle.
+ * A port counts as changed only if its response differs from the recorded one in this many rounds
+ * of probes in a row. The first rounds may fail only because data paths and neighbor caches have
+ * not settled yet.
  */
 const ROUNDS = 4;
 const ROUND_PAUSE_MS: Millis = 500;
@@ -35,9 +36,10 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   const own = hostLinks(clock)
     .flatMap(({ addresses }) => addresses)
     .filter(({ address }) => !vips.has(address));
-  // Two kinds of port are expected to close, and are left out: kube-vip's metrics port, and the
-  // internal port of a Holdfast proxy that a kernel data path replaces. Their sockets are looked up
-  // before and after the listeners are read, in case one opens or closes meanwhile.
+  // Two kinds of port are expected to close during the migration, and so are not checked:
+  // kube-vip's metrics port, and the internal port of a Holdfast proxy that a kernel data path
+  // replaces. Their sockets are looked up both before and after the list of listeners is read, so
+  // that a socket that opens or closes in between is still recognized.
   const expectedToClose = (): ReadonlySet<string> =>
     socketInodesOf('kube-vip').union(socketInodesOfChildren('holdfast agent'));
   const before = expectedToClose();
@@ -47,8 +49,9 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
   const frontends = plan.spec.frontends.filter(({ protocol }) => protocol === 'tcp');
   const balanced = Map.groupBy([...frontends, ...(plan.otherPorts ?? [])], ({ vip }) => vip);
   return [...vips].flatMap((address) => {
-    // The probes come from this host's own address in the VIP's subnet, so that an allow-list
-    // always sees the same client. On the holder, the kernel would choose the VIP as the source.
+    // The probes come from this host's own address in the VIP's subnet. Left to itself, the kernel
+    // would use the VIP as the source while this host holds it, and an allow-list could then treat
+    // the probes differently before and after the VIP moves.
     const near = own.find((each) => inSubnet(address, each.address, each.prefixLength));
     const ports = new Set(balanced.get(address)?.map(({ port }) => port));
     const others = sockets.filter((each) => (each.address ?? address) === address);
@@ -59,8 +62,9 @@ export function portTargets(clock: Clock, plan: Plan): readonly PortTarget[] {
 }
 
 /**
- * Records how the ports respond now. A port that is closed and that no load balancer uses is left
- * out: its listener is on this host only, and the VIP's holder does not serve it.
+ * Records how the ports respond now. A port is left out if it is closed on the VIP and belongs to
+ * no load balancer. Such a port was probed only because this host listens on it, and the host that
+ * holds the VIP evidently does not.
  */
 export async function recordPorts(
   clock: Clock,

@@ -28,8 +28,9 @@ export async function requireRedundancy(
       `nothing was changed; join every host of the old tool; ${witnessAdvice}`,
     );
   }
-  // If Holdfast already holds the VIPs, a run on a further host only adds redundancy, so the check
-  // below is skipped. With BGP, that host can hold the VIP only once its old tool has stopped.
+  // If Holdfast already holds the VIPs, migrating one more host can only add redundancy, so the
+  // check below is skipped. With BGP the check could not count this host anyway, because it becomes
+  // able to hold the VIP only once its old tool has stopped.
   if (
     hasTaken(
       status,
@@ -58,8 +59,9 @@ export async function requireRedundancy(
 }
 
 /**
- * Whether the old tool also runs on other hosts. keepalived names its peers only if it uses
- * unicast. Otherwise, peers are assumed if this host is one of several servers of a frontend.
+ * Whether the old tool also runs on other hosts. keepalived's file shows that only if it lists
+ * unicast peers. Without such a list, the old tool is assumed to run on other hosts if a frontend
+ * has several backend hosts and this host is one of them.
  */
 function hasPeers({ keepalived }: OldTools, { spec }: Plan, own: string): boolean {
   if (keepalived?.instances.some(({ peers }) => peers.length > 0)) return true;

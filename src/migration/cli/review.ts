@@ -26,7 +26,7 @@ export function validPlan(tools: OldTools): Plan {
   }
 }
 
-/** The value of `--accept` for a finding. */
+/** The ID with which the user accepts a finding in `--accept`: its file name and line. */
 function idOf({ file, line }: Remark): string {
   return `${basename(file)}:${line}`;
 }

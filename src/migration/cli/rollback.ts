@@ -1,7 +1,7 @@
 /**
- * `migrate rollback`: returns the VIP to the old tool on this host. After Holdfast has released the
- * VIP and until the old tool has taken it, the VIP is on the loopback interface, so that this host,
- * and no other, answers throughout.
+ * Implements `migrate rollback`, which returns the VIP to the old tool on this host. There is a gap
+ * between Holdfast releasing the VIP and the old tool taking it. During that gap the VIP is kept on
+ * the loopback interface, so that this host, and no other, goes on answering for it.
  */
 
 import { type Millis, sleep } from '../../base/clock.ts';
@@ -24,11 +24,15 @@ import { returnToKubernetes } from './kubernetes/conclude.ts';
 import { returnRouted } from './kubernetes/routed-rollback.ts';
 import { joined, only, without } from './spec-edits.ts';
 
-/** Enough for a keepalived with long advertisement intervals to become master. */
+/**
+ * How long to wait for the old tool to take the VIP. It is enough for a keepalived with long
+ * advertisement intervals to become master.
+ */
 const TAKEOVER_TIMEOUT_MS: Millis = 50_000;
 /**
- * How long the VIP may stay on the loopback interface. This is shorter than the 60 s for which
- * kube-vip's Lease, once handed to this host, keeps the other hosts from taking the VIP.
+ * How long the VIP may stay on the loopback interface. A rollback gives kube-vip's Lease to this
+ * host for 60 s, after which another host may take the VIP. The loopback address expires sooner, so
+ * that two hosts never answer for the VIP.
  */
 const LOOPBACK_LIFETIME_SECONDS = 55;
 const POLL_MS: Millis = 1;
@@ -51,7 +55,7 @@ export async function giveBack(
     if (moved)
       return (record.kubernetes?.isRouted ? returnRouted : returnHere)(deps, record, start);
     // An interrupted `migrate run` may have added the VIP and its frontends to the spec, although
-    // Holdfast never took the VIP from the old tool.
+    // Holdfast never took the VIP from the old tool. Such entries are removed here.
     const isOurs = (await readStatus(deps)).vips.some(({ address }) => vips.includes(address));
     if (isOurs) {
       await applyEditBy(deps.agent, { yes: true }, (spec) => without(spec, new Set(vips)));

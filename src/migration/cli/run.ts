@@ -1,8 +1,12 @@
 /**
- * `migrate run`. Holdfast first takes over load balancing while the old tool keeps the VIP. It then
- * claims the VIP: in place if this host has it, and otherwise after winning the old tool's
- * election, so that the old holder releases it first. The old tool is stopped last. After each step
- * the VIP's ports must respond as before, or all steps are undone.
+ * Implements `migrate run`, in three steps:
+ *
+ * 1. Holdfast takes over load balancing, while the old tool keeps the VIP.
+ * 2. Holdfast claims the VIP. If the old tool has it on another host, Holdfast first wins the old
+ *   tool's election, which makes that host release it.
+ * 3. The old tool is stopped.
+ *
+ * After each step the VIP's ports must respond as they did before, or all steps are undone.
  */
 
 import { type Millis, sleep } from '../../base/clock.ts';
@@ -46,11 +50,14 @@ import { joined, without } from './spec-edits.ts';
 export { without };
 
 /**
- * How long to wait for the first successful health check. Clients already use the new frontends
- * meanwhile.
+ * How long to wait until each new frontend has a backend that passes its health check. Clients
+ * already use the new frontends during this wait.
  */
 const SERVED_WITHIN_MS: Millis = 20_000;
-/** Twice as long as the self-tests of the largest spec take. */
+/**
+ * How long to wait for the frontends' data paths to be installed. It is twice as long as the
+ * network self-tests take for the largest spec.
+ */
 const INSTALLED_WITHIN_MS: Millis = 180_000;
 /**
  * How long to wait for the old holder to release the VIP. keepalived does so as soon as it hears a
@@ -60,8 +67,9 @@ const RELEASED_WITHIN_MS: Millis = 30_000;
 /** How long a kubelet takes to stop a pod. */
 const POD_STOPS_WITHIN_MS: Millis = 15_000;
 /**
- * Once it holds the VIP, the agent sends VRRP advertisements so that the remaining keepaliveds stay
- * backups. It checks only once a second whether it has to.
+ * How long the agent may take to begin sending VRRP advertisements once it holds the VIP. They keep
+ * the keepaliveds of the other hosts from taking the VIP back. The agent checks only once a second
+ * whether it has to send them.
  */
 const AGENT_ADVERTISES_WITHIN_MS: Millis = 2_000;
 const PROBES_AT_ONCE = 64;
@@ -78,7 +86,9 @@ export interface TakeOver {
   readonly start?: string | undefined;
   /** The blocking findings that the user has accepted. */
   readonly accepted?: readonly string[];
-  /** Ports that may change or lack a healthy backend. */
+  /**
+   * The ports that do not fail the migration if their response changes or no backend is healthy.
+   */
   readonly ignoredPorts?: readonly number[];
   /** The path of a kubeconfig, which must allow updating kube-vip's Lease. */
   readonly kubeconfig: string;
@@ -112,8 +122,9 @@ export async function takeOver(deps: MigrationDeps, given: TakeOver): Promise<Ta
   const record = { ...recordOf(move, vips), ...cluster?.record };
   const contest = await openContest(deps, record);
   const progress: Progress = { record, contest, cluster, already, step: 'balancing' };
-  // For a routed VIP, Holdfast gets its session with the router only when the old tool has stopped.
-  // The wait for a holder then comes after the stop.
+  // For a routed VIP, Holdfast gets its session with the router only when the old tool has stopped,
+  // and cannot hold the VIP before that. So the wait for Holdfast to hold such a VIP comes after
+  // the stop, instead of before it.
   const isRouted = record.kubernetes?.isRouted === true;
   let services: ServicesTaken | undefined;
   writeMigration(paths, record);
@@ -127,8 +138,9 @@ export async function takeOver(deps: MigrationDeps, given: TakeOver): Promise<Ta
       if (!isRouted) await waitForRelease(deps, placements, contest);
       await claim();
       if (!isRouted) await waitForHolder(deps, vips);
-      // Without a start command, the stop cannot be undone, so the ports are checked first. With
-      // one, the check after the stop suffices, and the old tool is stopped without delay.
+      // If the user gave no command that starts the old tool again, its stop cannot be undone, so
+      // the ports are checked before the stop as well as after it. With such a command, the later
+      // check suffices, and the old tool is stopped without delay.
       if (move.start === undefined && !isRouted) await verifyPorts(clock, before);
     }
     await cluster?.beforeStop();
@@ -164,8 +176,8 @@ async function preflight(
   const already = hasTaken(status, vips);
   requireHealthyCluster(status);
   if (vips.length > 0) await requireRedundancy(deps, status, { tools, plan });
-  // If Holdfast already holds the VIPs, this run only has to stop the old tool. A learner, such as
-  // a fourth host, can do that too.
+  // Taking the VIPs over requires this host to be a voter. But if Holdfast already holds them, this
+  // run only has to stop the old tool, which also works on a learner, such as a fourth host.
   if (!already || vips.length === 0) requireVoter(await readStatus(deps));
   const earlier = readMigration(deps.paths);
   if (earlier !== null && (earlier.vips.length === 0) !== (vips.length === 0)) {
@@ -215,8 +227,8 @@ async function undo(
 ): Promise<string> {
   const { vips } = record;
   const rolledBack = 'the migration was rolled back';
-  // If the agent is unreachable, stop taking part in the old tool's election (`contest`) before
-  // failing. Its timer would keep this process alive.
+  // `contest` takes part in the old tool's election. If the agent is unreachable, end it before
+  // throwing, because its timer would keep this process from exiting.
   const status = await readStatus(deps).catch(async (error: unknown) => {
     await contest.handBack();
     throw error;
@@ -281,8 +293,9 @@ function waitForRoutes(deps: MigrationDeps, vips: readonly string[]): Promise<vo
 }
 
 /**
- * A stopped kube-vip may leave the VIP on this host, as an address that never expires. Unless
- * Holdfast holds the VIP here, this waits for the address to go, and removes it if it stays.
+ * A stopped kube-vip may leave the VIP on this host's interface, as an address that never expires.
+ * If Holdfast holds the VIP on this host, the address belongs there. In any other case, this waits
+ * for the address to disappear, and removes it if it stays.
  */
 async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Promise<void> {
   const table = createAddressTable(deps.clock);
@@ -303,8 +316,9 @@ async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Pr
 }
 
 /**
- * Adds the frontends to the spec while the old tool still holds the VIPs, and checks them. Returns
- * a function that applies the second change to the spec, with which Holdfast claims the VIPs.
+ * Adds the frontends to the spec while the old tool still holds the VIPs, and checks that they
+ * work. Holdfast does not announce the VIPs yet. Calling the returned function changes the spec
+ * again, so that Holdfast claims them.
  */
 async function startBalancing(
   deps: MigrationDeps,
@@ -360,8 +374,8 @@ async function served(deps: MigrationDeps, wanted: Spec['frontends']): Promise<v
 }
 
 /**
- * Waits until every frontend has its data path. Before that, the old tool would answer the port
- * check in place of Holdfast.
+ * Waits until every frontend has its data path. Until then the old tool still answers on the VIP's
+ * ports, so probing them would say nothing about Holdfast.
  */
 function dataPathsInstalled(deps: MigrationDeps): Promise<void> {
   let pending: string | undefined;
@@ -387,8 +401,8 @@ async function waitForRelease(
   const { clock } = deps;
   let mac = '';
   const isSilent = async (): Promise<boolean> => {
-    // The probes run in parallel, because nobody serves the VIPs from their release until the last
-    // probe has ended.
+    // Nobody serves the VIPs between the old holder's release and the end of the last probe. The
+    // probes run in parallel to keep that outage short.
     for (let at = 0; at < vips.length; at += PROBES_AT_ONCE) {
       const probes = vips.slice(at, at + PROBES_AT_ONCE).map((vip) => vipAnswers(vip, clock));
       mac = (await Promise.all(probes)).find((answer) => answer !== null) ?? '';

@@ -6,8 +6,9 @@ import type { MigrationRecord } from '../record.ts';
 export type OldFiles = MigrationRecord['files'];
 
 /**
- * The archive path of an old tool's file: in the same directory, unless that is the kubelet's
- * manifest directory, where any file would be run.
+ * The path to which an old tool's file is moved when it is retired. That is normally in the same
+ * directory. A file in the kubelet's manifest directory goes to the parent directory instead,
+ * because the kubelet would still run it under its new name.
  */
 export function keptAs(file: string): string {
   const folder = dirname(file);
@@ -41,7 +42,7 @@ export function disableCommand({ keepalived, haproxy, nginx }: OldFiles): string
   return services.length === 0 ? null : `systemctl disable --now ${services.join(' ')}`;
 }
 
-/** Whether a kubelet or k3s runs what the file describes. */
+/** Whether the file is in a `manifests` directory, whose contents a kubelet or k3s deploys. */
 export function isDeployedFrom(file: string): boolean {
   return basename(dirname(file)) === 'manifests';
 }

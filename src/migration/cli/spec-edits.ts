@@ -4,9 +4,10 @@ import type { Spec } from '../../cluster/spec/spec.ts';
 import { parked, withRouting } from './kubernetes/pool-edits.ts';
 
 /**
- * Adds the VIPs and frontends of `planned` to `spec`, in place of any that it has for those VIPs.
- * @param link an interface that replaces the planned one, so that the VIPs are not announced yet;
- *   null adds the VIPs and the routing settings as planned
+ * Adds the VIPs and frontends of `planned` to `spec`. They replace whatever `spec` already has for
+ * those VIPs.
+ * @param link null adds the VIPs and the routing settings as planned. To add the VIPs without
+ *   announcing them yet, the caller passes a placeholder interface, which replaces the planned one.
  */
 export function joined(spec: Spec, planned: Spec, link: string | null): Spec {
   const others = without(spec, new Set(planned.vips.map(({ address }) => address)));

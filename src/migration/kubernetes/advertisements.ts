@@ -1,7 +1,8 @@
 /**
- * MetalLB and Cilium can have several advertisements for a pool. Each selects its own Services,
- * nodes and targets (interfaces or BGP peers). A Holdfast pool has only one selection of each, so
- * merging the advertisements could announce an address where the old tool did not. Pure.
+ * Merges the advertisements of a pool. In MetalLB and Cilium, a pool can have several, and each
+ * selects its own Services, nodes and *targets* (interfaces or BGP peers). A Holdfast pool has only
+ * one selection of each. A careless merge could therefore announce an address where the old tool
+ * did not. Pure.
  */
 import { autoInterface, nowhere } from '../../base/interface-selector.ts';
 import { formatSelector, type LabelSelector } from '../../cluster/spec/label-selector.ts';
@@ -33,8 +34,8 @@ export interface Advertisement {
 }
 
 /**
- * The advertisements that can be merged into one without announcing more than they do separately.
- * Each of the rest is left out, with a finding.
+ * Chooses the advertisements that can be merged into one without announcing anything that none of
+ * them announced before. Every advertisement that is not chosen gets a finding.
  */
 export function mergeable<T extends Advertisement>(
   pool: Field,
@@ -124,8 +125,9 @@ function byReach(a: Advertisement, b: Advertisement): number {
 }
 
 /**
- * Whether merging the advertisements changes nothing. The merged one announces every combination of
- * their Services, nodes and targets, so each combination must already be in one advertisement.
+ * Whether one merged advertisement would announce exactly what the separate ones do. The merged one
+ * announces every combination of their Services, nodes and targets. That is exact only if each such
+ * combination is already covered by one of the separate advertisements.
  */
 function isExact(advertisements: readonly Advertisement[]): boolean {
   const all = advertisements.map((each) => ({
@@ -135,9 +137,9 @@ function isExact(advertisements: readonly Advertisement[]): boolean {
     routes: each.routes,
   }));
   const routed = all.flatMap(({ services, routes }) => (routes ? [{ services, ...routes }] : []));
-  // Routes with different prefix lengths cannot be merged. Nor can routes whose attributes depend
-  // on the Service: a community that only some Services have may be what makes a router export
-  // them.
+  // Routes with different prefix lengths cannot be merged. Nor can routes whose attributes differ
+  // between Services, because the merged pool would give all Services the same attributes. A router
+  // might then export every route because of a community that only some Services had.
   const differs = routed.some((a) =>
     routed.some(
       (b) =>

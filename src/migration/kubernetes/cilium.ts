@@ -32,7 +32,10 @@ const policyKind = 'CiliumL2AnnouncementPolicy';
 const namespaceKey = 'io.kubernetes.service.namespace';
 const nameKey = 'io.kubernetes.service.name';
 
-/** The first of Cilium's resources, unless the documents also have MetalLB's pools. */
+/**
+ * The first Cilium pool or policy among the documents. Undefined if there is none, or if the
+ * documents also contain pools of MetalLB.
+ */
 export function ciliumObjectIn(documents: readonly Field[]): Field | undefined {
   const objects = objectsOf(documents);
   if (objects.some((each) => kindOf(each) === 'IPAddressPool')) return undefined;
@@ -140,10 +143,12 @@ interface Policy extends Advertisement {
 }
 
 /**
- * The announcement policies to translate for a pool: those that cover all its Services. If none
- * does, they are the first policy and those with the same Service selector. Only one selector can
- * be kept, because it must be split into a part for namespaces and a part for Services, which is
- * not possible for several.
+ * Chooses the announcement policies to translate for a pool. Normally these are the policies that
+ * cover all of the pool's Services. If no policy does, the first policy is chosen, with those that
+ * have the same Service selector, and each remaining policy gets a finding.
+ *
+ * Only one selector can be kept, because Holdfast needs it split into a selector for namespaces and
+ * one for Services. Several alternative selectors cannot be split in that way.
  */
 function policiesFor(
   pool: Field,
@@ -171,8 +176,9 @@ function policiesFor(
 }
 
 /**
- * Cilium selects interfaces by regular expression, and Holdfast by name. Most expressions are plain
- * names, so one is taken as a name if it has no wildcard and ends in `$` or a digit.
+ * Converts Cilium's interface patterns, which are regular expressions, into the interface names
+ * that Holdfast needs. Most patterns are plain names. A pattern is taken as a name if it has no
+ * wildcard and ends in `$` or a digit.
  */
 function namedInterfaces(
   list: Field,

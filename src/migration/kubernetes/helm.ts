@@ -29,7 +29,7 @@ export function releaseValues(object: Field, objects: readonly Field[]): HelmVal
   return { layers, references };
 }
 
-/** Turns `env.cp_enable: true` into values, as `helm --set` does. */
+/** Turns a dotted key, as in `env.cp_enable: true`, into nested values, as `helm --set` does. */
 function nested({ key, value, file, line }: Field): Field {
   const [, outer = key, inner] = /^([^.[]+)[.[](.*)$/s.exec(key) ?? [];
   const values = { [outer]: inner === undefined ? value : { [inner]: value } };

@@ -1,6 +1,6 @@
 /**
- * Finds the Helm values of kube-vip and its cloud provider: alone, under a subchart, in a
- * HelmRelease or in a HelmChart.
+ * Finds the Helm values of kube-vip and its cloud provider. They may be a plain values file, a
+ * subchart's section in such a file, or part of a Flux HelmRelease or a k3s HelmChart.
  */
 import { chartOf, type HelmValues, releaseValues } from './helm.ts';
 import { containersOf, Field, kindOf, objectName } from './manifest.ts';
@@ -34,7 +34,8 @@ export function providerConfigMapIn(objects: readonly Field[]): Field | undefine
   const written = objects.find((each) => kindOf(each) === 'ConfigMap' && objectName(each) === name);
   const entries = layers.flatMap((values) => [
     ...values.at('cm', 'data').entries.map((each) => [each.key, each] as const),
-    // `set` in a HelmChart leaves the entries flat, as `data.KEY` under `cm`.
+    // If the values come from `set` in a HelmChart, the entries are not nested under `cm.data`.
+    // They are directly under `cm`, with keys of the form `data.KEY`.
     ...values
       .at('cm')
       .entries.filter(({ key }) => key.startsWith('data.'))

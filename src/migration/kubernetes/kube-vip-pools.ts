@@ -21,7 +21,8 @@ export function poolsOf(configMap: Field, defaults: PoolDefaults, remarks: Remar
   const entries = data.entries.filter(({ text }) => text !== '');
   if (entries.flatMap(({ text }) => text.split(',')).length > MAX_RANGES)
     throw refused(data, `the ConfigMap has more than ${MAX_RANGES} ranges`);
-  // The global pool comes first, so that it keeps the addresses that it shares with others.
+  // If ranges overlap, the pool that is added first gets the shared addresses. The global pool is
+  // sorted first, so that it keeps them.
   const rank = ({ key }: Field): number => Number(!key.endsWith('-global'));
   for (const entry of entries.sort((a, b) => rank(a) - rank(b))) {
     const [, form, scope] = /^(cidr|range)-(.+)$/.exec(entry.key) ?? [];
@@ -47,7 +48,10 @@ export function poolsOf(configMap: Field, defaults: PoolDefaults, remarks: Remar
   return pools;
 }
 
-/** kube-vip lets ranges overlap, but in the spec an address belongs to one pool. */
+/**
+ * Adds a pool without the addresses that earlier pools have. kube-vip lets ranges overlap, but in
+ * the spec an address belongs to only one pool.
+ */
 function addPool(pools: PoolSpec[], pool: PoolSpec, entry: Field, remarks: Remark[]): void {
   const ranges = withinLimit(
     entry,
@@ -113,8 +117,8 @@ export function staticPools(
  */
 export function limitedTo(namespace: string, pools: readonly PoolSpec[]): PoolSpec[] {
   const own = pools.filter(({ namespaces }) => namespaces.includes(namespace));
-  // Once all pools name the namespace, only their order decides which is used first. The
-  // namespace's own pools therefore come before the global ones.
+  // A namespace's own pools must be used before the global ones. The global pools now name the
+  // namespace too, so only the order of the list can express that preference.
   return [...own, ...pools.filter(({ namespaces }) => namespaces.length === 0)].map((pool) => ({
     ...pool,
     namespaces: [namespace],

@@ -1,4 +1,7 @@
-/** The settings of kube-vip by variable name, from a container's flags and environment or Helm. */
+/**
+ * Collects kube-vip's settings, from a container's flags and environment or from Helm values. Each
+ * setting is known by the name of its environment variable.
+ */
 
 import { manualPath } from '../../base/manual.ts';
 import { blocker, note, type Place, type Remark, refused } from '../source.ts';
@@ -75,10 +78,13 @@ const retired = new Set(
   lb_backendport lb_bindtovip vip_configmap vip_autointerface vip_packetproject vip_packetprojectid
   provider_config bgp_routerID bgp_source_if bgp_source_ip`.split(/\s+/),
 );
-/** Variables that kube-vip 0.9 removed. They affect routing up to 0.8, which is still in use. */
+/**
+ * Variables that kube-vip 0.9 removed. They are kept apart from `retired`, because they affect
+ * routing in versions up to 0.8, which are still in use.
+ */
 const retiredIn09 = new Set(['vip_packet', 'vip_cidr']);
 
-/** Settings that have no effect while their switch is off. */
+/** Each pair is a pattern of setting names, and the setting that must be on for them to work. */
 const dependents: readonly (readonly [names: RegExp, on: string])[] = [
   [/^(?:mp)?bgp_|^zebra_/, 'bgp_enable'],
   [/^vip_routing/, 'vip_routingtable'],
@@ -117,8 +123,9 @@ const explained = new Map<string, readonly [typeof note, string]>([
 ]);
 
 /**
- * Matches names that kube-vip does not read from its environment, because its variables are in
- * lower case: camelCase fields of its configuration file, and variables misspelled in upper case.
+ * Matches names that have no effect in kube-vip's environment, because the variables that it reads
+ * are in lower case. These are camelCase fields of its configuration file, and variable names that
+ * were mistakenly written in upper case.
  */
 const unread = /^[a-z]+[A-Z][a-zA-Z]*$|^(?:VIP|CP|SVC|LB|BGP)_/;
 
@@ -234,8 +241,9 @@ export class Settings {
       if (retired.has(key) || (retiredIn09.has(key) && !/^v?0\.[0-8]\./.test(this.#tag)))
         return [note(variable, key, 'left out: current kube-vip no longer reads this variable')];
       if (why !== hostPrefix) return [report(variable, key, why)];
-      // kube-vip gives the VIP a shorter prefix than Holdfast's /32 or /128. If the VIP is routed,
-      // routers would receive a different route after the migration, so the finding blocks.
+      // This setting makes kube-vip give the VIP a shorter prefix than Holdfast's /32 or /128. If
+      // the VIP is routed, routers would receive a different route after the migration. The finding
+      // then blocks the migration until the user accepts it.
       const isRouted = this.isOn('bgp_enable') || this.isOn('vip_routingtable');
       return [(isRouted ? blocker : note)(variable, key, why)];
     });
@@ -272,7 +280,10 @@ export function kubeVipContainer(object: Field): Field | undefined {
   );
 }
 
-/** What an installation serves, to tell it from other installations in the same cluster. */
+/**
+ * Describes the VIP and the Services that a kube-vip installation serves. That tells it apart from
+ * other kube-vip installations in the same cluster.
+ */
 export function dutiesOf(settings: Settings): readonly string[] {
   const text = (key: string): string => settings.lookUp(key).text;
   return [

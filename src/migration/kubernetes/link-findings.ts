@@ -1,7 +1,7 @@
 /**
- * Reports the pools that lie outside all known subnets, so that Holdfast cannot tell on which link
- * to announce them. MetalLB and Cilium answer on all links, and their clients may be on one where
- * the nodes have no address. Pure.
+ * Reports the pools that lie outside all known subnets, because Holdfast cannot tell on which link
+ * to announce them. Such a pool can work in MetalLB and Cilium, which answer on all links, even on
+ * one where the nodes have no address. Pure.
  */
 import { autoInterface } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';

@@ -162,7 +162,10 @@ export function containersOf(object: Field): readonly Field[] {
   return podSpecOf(object).at('containers').items;
 }
 
-/** Labels that every member is expected to have, and the one that suspends a DaemonSet. */
+/**
+ * The node labels that do not count as keeping pods off a member: those that every member is
+ * expected to have, and the one with which `migrate run` suspends a DaemonSet.
+ */
 const isUsualLabel = keywords(`node-role.kubernetes.io/control-plane node-role.kubernetes.io/master
   kubernetes.io/os beta.kubernetes.io/os holdfast/suspended`);
 

@@ -149,8 +149,8 @@ export function announcementFrom(
   if (differ(chosen.map(forPeer))) block('peers', 'all peers of a pool get the same attributes');
   else if (differ(Map.groupBy(routed, ({ nodes }) => selectionKey(nodes)).values()))
     block('nodeSelectors', 'all nodes announce a pool with the same attributes');
-  // The pool refers to a peer by its address if no other peer shares that address. The reference
-  // then also works if the spec already has the peer under another name.
+  // The pool refers to a peer by address where it can, because that also works if the spec already
+  // has the peer under another name. It uses the name only if several peers share the address.
   const referenceTo = ({ name, address }: BgpPeerSpec): string =>
     peers.filter((peer) => peer.address === address).length === 1 ? address : (name ?? address);
   const [preference, ...others] = preferencesOf(specs);

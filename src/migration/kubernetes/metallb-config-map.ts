@@ -2,7 +2,7 @@
 import { type Remark, refused } from '../source.ts';
 import { Field, kindOf, namespaceOf } from './manifest.ts';
 
-/** The names of a resource's fields, by their names in the ConfigMap. */
+/** Maps each field's name in the ConfigMap to its name in the resource that replaced it. */
 type Names = Readonly<Record<string, string>>;
 
 const poolNames: Names = {

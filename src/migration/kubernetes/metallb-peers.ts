@@ -110,7 +110,10 @@ function addressOf(spec: Field): string | null {
   return parsePeerAddress(`interface:${renderedText(link)}`);
 }
 
-/** The one node that the selectors match, if that is known; otherwise empty. */
+/**
+ * If the selectors are known to match exactly one node, returns a list of that node's name. In any
+ * other case, returns an empty list.
+ */
 function onlyHostOf(selectors: Field, nodes: readonly Field[], remarks: Remark[]): string[] {
   const hostsOf = (selector: Field): readonly (string | null)[] => {
     if (nodes.length > 0) return nodes.filter((node) => selects(selector, node)).map(objectName);

@@ -19,9 +19,9 @@ export const allocationFields = [
 ];
 
 /**
- * The preferred nodes of one advertisement. MetalLB applies an advertisement's weights only to the
- * nodes and Services that it selects. Holdfast applies them to the whole pool, so a finding says
- * when that differs.
+ * Translates the preferred nodes of one advertisement. MetalLB applies an advertisement's weights
+ * only to the nodes and Services that the advertisement selects, but Holdfast applies them to the
+ * whole pool. A finding is added if the weights would thus reach further than before.
  */
 function preferencesOf(
   { object, nodes, services }: Advertisement,

@@ -102,8 +102,9 @@ export function overlap(one: string, other: string): boolean {
 }
 
 /**
- * The path of the file that must hold a BGP peer's password, with a finding that tells the user to
- * write it. The spec only names this file, so the password is never copied or printed.
+ * Returns the path of the file that must hold a BGP peer's password, and adds a finding that tells
+ * the user to write that file. The spec contains only the path, so the migration never copies or
+ * prints the password.
  */
 export function passwordFileFor(address: string, setting: Setting, remarks: Remark[]): string {
   const file = `/etc/holdfast/bgp-${address}.password`;

@@ -1,7 +1,8 @@
 /**
- * After a CA rotation, switches this member to the CA in the replicated state, and confirms the
- * switch to the leader. Members recognize each other by the public keys that this state records
- * (pinned keys), not by the CA, so they can switch in any order and at any time.
+ * After a CA rotation, switches this member to the new CA, which the replicated state names, and
+ * confirms the switch to the leader. Members can switch in any order and at any time. They do not
+ * need a common CA to recognize each other, because the replicated state records each member's
+ * public key (its pinned key).
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { Backoff } from '../../base/backoff.ts';
@@ -30,7 +31,7 @@ type WantedCa = Pick<Ca, 'certificate' | 'hash'>;
 
 export class CaFollower {
   readonly #options: CaFollowerOptions;
-  /** Set from scheduling a step until the step has ended. */
+  /** The timer of the next attempt. It stays set until that attempt has ended. */
   #timer: Timer | null = null;
   readonly #retry = new Backoff({ firstMs: 200, maxMs: 10_000 });
   #failure: string | null = null;

@@ -40,9 +40,9 @@ export class CertificateAlarms {
   }
 
   /**
-   * The warnings for `status`. Connections are long-lived, so no new handshake would show that a
-   * certificate is valid again. Each alarm is therefore checked against the `present` members and
-   * time.
+   * The warnings for `status`. An alarm is raised in a TLS handshake. Connections are long-lived,
+   * so there may be no later handshake to show that the problem is over. Each alarm is therefore
+   * checked against `present`, the current members and time, and left out if it no longer applies.
    */
   list(present?: Present): readonly Alarm<'certificate-invalid'>[] {
     return [...this.#alarms.values()]

@@ -48,7 +48,7 @@ import {
   setSuspended,
 } from './workloads.ts';
 
-/** Twice the default grace period of a pod. */
+/** How long to wait for the old tool's pods to end: twice a pod's default grace period. */
 const PODS_END_WITHIN_MS: Millis = 60_000;
 
 interface Request {
@@ -72,7 +72,10 @@ interface Situation extends Inventory {
 export interface ServicesTaken {
   /** The Services that Holdfast serves on their former addresses. */
   readonly count: number;
-  /** The Services stay with kube-vip until it has stopped on these nodes. */
+  /**
+   * The other nodes on which kube-vip still runs. Holdfast takes the Services over only once
+   * kube-vip has stopped on all of them.
+   */
   readonly waitingFor: readonly string[];
 }
 
@@ -120,7 +123,10 @@ export class KubernetesTakeover {
     return new KubernetesTakeover(deps, situation, { lease, kubernetes });
   }
 
-  /** Whether a failure of this run has to be undone in the cluster. */
+  /**
+   * Whether this run changes the Kubernetes cluster, by moving the Services or suspending the old
+   * tool's workloads. If it does, those changes must be undone should the run fail.
+   */
   get changesCluster(): boolean {
     const { move, isServed, workloads } = this.#situation;
     return move === null ? !workloads.every(isSuspended) : !isServed;
@@ -133,9 +139,9 @@ export class KubernetesTakeover {
   }
 
   /**
-   * Runs after the stop command, which at most removes a manifest and so does not end a DaemonSet.
-   * Suspends the old tool's workloads, waits for their pods to end, and then takes over the
-   * Services.
+   * Runs after the command that stops the old tool on this host. That command at most removes a
+   * manifest file, which does not end a DaemonSet. So this method suspends the old tool's
+   * workloads, waits for their pods to end, and then takes over the Services.
    */
   async afterStop(): Promise<ServicesTaken | undefined> {
     const { api, workloads, move, isServed, installation, routing } = this.#situation;
@@ -179,7 +185,8 @@ export class KubernetesTakeover {
         problem = `the old tool still has pods on ${abridged(left)}`;
         return left.length === 0;
       } catch (error) {
-        // The API is unreachable while a routed VIP changes hands.
+        // The Kubernetes API is unreachable while a routed VIP changes hands. An error therefore
+        // does not end the wait, and the pods are listed again.
         problem = describeError(error);
         return false;
       }
@@ -219,8 +226,9 @@ export class KubernetesTakeover {
 }
 
 /**
- * If kube-vip is a static pod, its manifest names the BGP peers of this host only. This limits the
- * planned peers to this host; the run on each other host adds that host's peers.
+ * If kube-vip is a static pod, its manifest names the BGP peers of this host only. In that case,
+ * this function limits the planned peers to this host. Each other host adds its own peers when
+ * `migrate run` runs there.
  */
 export async function withOwnPeers<T extends Request>(deps: MigrationDeps, request: T): Promise<T> {
   const { plan, tools } = request;
@@ -280,8 +288,9 @@ async function situationOf(
 }
 
 /**
- * Refuses if a `Local` Service has pods only on nodes that are not members. The old tool runs on
- * every node and can serve it there, but in Holdfast only members can hold a Service's address.
+ * Refuses the migration if a `Local` Service has pods only on nodes that are not Holdfast members.
+ * The old tool runs on every node, and so can serve such a Service. In Holdfast only members can
+ * hold its address, and none of them would have a pod to send the clients to.
  */
 async function requireLocalEndpoints(
   api: ClusterApi,

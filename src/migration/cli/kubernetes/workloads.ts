@@ -1,6 +1,7 @@
 /**
- * The old tool's DaemonSets and Deployments. `run` suspends them instead of deleting them, so that
- * any host can roll back without a saved copy. `finish` deletes them.
+ * Handles the old tool's DaemonSets and Deployments. `migrate run` only suspends them, which ends
+ * their pods but keeps the objects, so that any host can roll back without a saved copy. `migrate
+ * finish` deletes them.
  */
 import type { Installation } from '../../kube-vip.ts';
 import { dutiesOf, kubeVipContainer, Settings } from '../../kubernetes/kube-vip-settings.ts';
@@ -34,9 +35,10 @@ export function pathOf(workload: Field): string {
 }
 
 /**
- * Whether `live`, an object in the cluster, runs the kube-vip that the user's file describes.
- * @throws OperatingError if stopping `live` would end more or fewer VIPs and Services than the file
- *   describes
+ * Whether `live`, a workload in the Kubernetes cluster, is the kube-vip that the user's file
+ * describes.
+ * @throws OperatingError if `live` and the file disagree on which VIP and Services kube-vip serves,
+ *   because stopping `live` would then not stop exactly what is migrated
  */
 export function belongsTo({ object, duties }: Installation, live: Field): boolean {
   const container = kubeVipContainer(live);
