@@ -69,9 +69,8 @@ export class AddressChoice {
       if (pool === undefined || pool.shared || !fitsRequest(service, pool, family)) return false;
       if (!pool.autoAssign && service.pool === '' && uid !== service.uid) return false;
       if (!isShared) {
-        // A former address from DHCP cannot be recalled. The DHCP server gave it to a client
-        // identity that belonged to one particular Service, and the server decides which address
-        // comes next.
+        // A former address from DHCP cannot be asked for again. The DHCP client has a separate
+        // identity for each Service, and the server leased the address to that identity.
         if (pool.dhcp) return false;
         if (this.#ledger.published.has(address) && !service.ingress.includes(address)) return false;
         const hasPartner = (it: PoolSpec): boolean =>

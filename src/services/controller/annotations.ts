@@ -47,8 +47,8 @@ const outputName =
 const redundantName = /^kube-vip\.io\/egress-(?:internal|ipv6)$/;
 const MAX_WARNINGS = 8;
 /**
- * The limit on the length of an annotation's name. Kubernetes allows 63 characters after the
- * prefix, so this leaves room for both.
+ * A warning quotes at most this much of an annotation's name. Kubernetes allows 63 characters after
+ * the prefix, so a valid name with one of the checked prefixes is quoted in full.
  */
 const MAX_NAME_CHARS = 100;
 

@@ -19,8 +19,8 @@ export interface Ingress {
   /** The addresses and host names in `status.loadBalancer.ingress`. */
   readonly ingress: readonly string[];
   /**
-   * Holdfast has written these addresses, or has taken them over from another load balancer,
-   * perhaps in an earlier installation.
+   * Whether Holdfast has written the addresses in `ingress`, or has taken them over from another
+   * load balancer. An earlier installation of Holdfast counts too.
    */
   readonly wroteIngress: boolean;
   /** An address has `ipMode: Proxy`, so kube-proxy writes no rules for it. */
@@ -28,8 +28,9 @@ export interface Ingress {
   /** The name of a field manager other than Holdfast that wrote the addresses. */
   readonly otherWriter?: string;
   /**
-   * The entries as they are, unless `wroteIngress`. To take them over, Holdfast must write exactly
-   * the same entries under its own field manager.
+   * The unchanged entries of `status.loadBalancer.ingress`, present only if Holdfast did not write
+   * them. They are kept because, to take them over, Holdfast must write exactly the same entries
+   * under its own field manager.
    */
   readonly foreignEntries?: readonly V1LoadBalancerIngress[];
 }

@@ -14,9 +14,10 @@ export function preferringInterface({ interface: name }: Service, pools: PoolSpe
 }
 
 /**
- * The interface to record in an allocation, if all Services that share the address ask for the same
- * one. The field needs state format 10, but so does a pool with `interfaces`, so the format need
- * not be checked.
+ * Returns the interface to record in an allocation, if all Services that share the address ask for
+ * the same one. That field needs version 10 of the replicated state's format. The version is not
+ * checked here, because an interface is chosen only in a pool with `interfaces`, and such a pool
+ * needs version 10 too.
  */
 export function chosenInterface(
   users: readonly Service[],
@@ -27,7 +28,10 @@ export function chosenInterface(
   return users.every((user) => user.interface === name) ? { interface: name } : {};
 }
 
-/** Why the Service's choice has no effect, or null. It does not matter in a routed pool. */
+/**
+ * Returns why the interface that the Service asks for has no effect, or null. A routed pool gets no
+ * such warning, because the interface does not matter there.
+ */
 export function interfaceProblem(
   { interface: name }: Service,
   vip: Allocation | undefined,

@@ -1,8 +1,8 @@
 /**
- * Keeps up to date the Secret with which the speakers of `holdfast kubernetes add-speakers` join:
- * the cluster's ID, the voters' addresses, the CA hash and a recent join token. A failure is
- * retried but not reported. The old token stays valid for months, and `status` warns before it
- * expires.
+ * Speakers that `holdfast kubernetes add-speakers` deploys join the cluster with a Secret, which
+ * this file keeps up to date. The Secret has the cluster's ID, the voters' addresses, the CA hash
+ * and a recent join token. A failed update is retried but not reported, because the old token stays
+ * valid for months, and `status` warns before it expires.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { Backoff } from '../../base/backoff.ts';
@@ -19,8 +19,8 @@ export interface InvitationKeeperDeps {
 export class InvitationKeeper {
   readonly #deps: InvitationKeeperDeps;
   /**
-   * The pause grows to an hour, because every attempt fails after `holdfast kubernetes
-   * remove-speakers`, which leaves only a revoked token behind.
+   * The pause between retries grows to an hour, because a failure can be permanent. After `holdfast
+   * kubernetes remove-speakers`, only a revoked token is left, and every attempt fails.
    */
   readonly #retry = new Backoff({ firstMs: 5_000, maxMs: 3_600_000 });
   #retryAt: Millis = 0;
@@ -46,8 +46,8 @@ export class InvitationKeeper {
     const isDue = clock.wallNow() >= renewAtWallMs;
     if ((this.#isStored && !isDue) || clock.now() < this.#retryAt) return;
     try {
-      // Write the Secret before registering the token. Otherwise each failed write would add an
-      // unused token to the cluster's table.
+      // Write the new join token into the Secret before registering it with the cluster. In the
+      // opposite order, each failed write would leave an unused token registered.
       const stringData = { ...facts, ...(isDue && { token }) };
       await api.call('PATCH', `/api/v1/namespaces/${namespace}/secrets/${name}`, { stringData });
       if (isDue) await commit({ type: 'speaker-token', token });

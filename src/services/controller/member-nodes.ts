@@ -7,8 +7,9 @@ import type { MemberHost } from './protocol.ts';
 import type { KubeNode, Topology } from './topology.ts';
 
 /**
- * A member's Node counts as deleted only if it was seen before, in `known`. A member without a Node
- * may merely have joined before its kubelet, or have no kubelet.
+ * Returns each member's Node and its state. A missing Node counts as deleted only if `known` shows
+ * that the member had one before. A member that never had a Node may just have joined before its
+ * kubelet did, or may have no kubelet.
  */
 export function memberNodesOf(
   members: readonly MemberHost[],

@@ -1,7 +1,8 @@
 /**
- * Watches the labels of namespaces once a pool selects by them. A failure here does not end the
- * controller's session with the API server. A ServiceAccount from an older `holdfast kubernetes
- * connect` lacks the permission to list namespaces, and the other pools must still work.
+ * Watches the labels of namespaces, once a pool selects namespaces by label. This watch can fail
+ * for good, because a ServiceAccount from an older `holdfast kubernetes connect` lacks the
+ * permission to list namespaces. The pools without such a selector must still work, so a failure
+ * here does not end the controller's session with the API server.
  */
 import type { V1Namespace } from '@kubernetes/client-node';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';

@@ -1,4 +1,7 @@
-/** Learns the Nodes' MACs by ARP or NDP, to tell a node's answer from another device's. */
+/**
+ * Learns the Nodes' MAC addresses by ARP or NDP. When something answers for a Service's address,
+ * they show whether that is a node of this cluster or some other device.
+ */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { AddressReply } from '../../cluster/service-probes.ts';
 
@@ -41,8 +44,9 @@ export class NodeMacs {
   }
 
   /**
-   * Whether some Node runs no member. An unknown MAC may then still be a node's, because probes
-   * find only the MACs of the interfaces that have the Node's listed addresses.
+   * Whether some Node runs no Holdfast member. If so, an answer from an unknown MAC may still come
+   * from that Node. Its MACs are known only from probes, which find just the interfaces that have
+   * the Node's listed addresses.
    */
   hasNonMembers(): boolean {
     return [...this.#hosts.values()].some(({ node }) => !node.runsMember);

@@ -1,6 +1,7 @@
 /**
- * Decides which Services are left to another load balancer. Such a Service has no allocation, so no
- * member, of whatever version, announces or fences its address. Pure.
+ * Decides which Services are left to another load balancer. Such a Service gets no allocation in
+ * the replicated state. So no member announces its address or blocks it with the fence, not even a
+ * member of an older version. Pure.
  */
 import { nowhere } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -18,8 +19,9 @@ import type { KubeNode, Topology } from './topology.ts';
 import { answeredProblem, contestedPoolProblem, unverifiedProblem } from './wait-problems.ts';
 
 /**
- * For this long after Holdfast gave a Service its address, no client is assumed to depend on that
- * address yet. Holdfast then yields if another load balancer replaces it.
+ * For this long after Holdfast gave a Service its address, clients are assumed not to depend on
+ * that address yet. If another load balancer replaces the address within this time, Holdfast lets
+ * it.
  */
 const NEW_FOR_MS = 5 * 60_000;
 const MAX_NAME_CHARS = 64;
@@ -52,16 +54,19 @@ export interface OtherBalancersInput {
   readonly wasRestored?: ((service: Service) => boolean) | undefined;
 }
 
-/** Another load balancer would announce or replace a new address of a pool. */
+/**
+ * Evidence that another load balancer competes for a pool: if Holdfast gave out a new address from
+ * the pool, that load balancer would announce it too, or replace it.
+ */
 export interface Contest {
   /**
-   * The other load balancer is known to run. If not, Holdfast only waits a while for it to serve a
-   * new Service, and then goes ahead.
+   * Whether the other load balancer is known to be running. If that is not known, Holdfast waits
+   * only for a while for it to serve a new Service, and then serves the Service itself.
    */
   readonly isCertain: boolean;
   /**
-   * The ARP or NDP answer that revealed it may come from a node, and so from a load balancer in
-   * this cluster.
+   * Whether the ARP or NDP answer that revealed the other load balancer may have come from a
+   * Kubernetes node. If so, that load balancer may run in this cluster.
    */
   readonly isFromNode: boolean;
   readonly problem: Problem;
@@ -99,9 +104,11 @@ export function withOtherBalancers(
     if (!foreign.has(plain)) return service;
     const own = occupiedOf(service);
     const marked = { ...service, wroteIngress: false, occupied: own.map(({ address }) => address) };
-    // Is the other load balancer still running? That it has written the status once does not show
-    // that. A second write does, and so does a node that answers for its address. MetalLB is
-    // assumed to run: it always writes again, and could choose another address then.
+    // Decide whether the other load balancer is still running. One write to the status does not
+    // prove that, because it may be old. It is proven if the load balancer has written again after
+    // Holdfast restored its own address, or if a node answers for the load balancer's address.
+    // MetalLB is assumed to run without such proof: if Holdfast tested it by restoring the address,
+    // MetalLB would write again, and could choose a different address.
     const isRunning =
       service.annotatedBy === 'MetalLB' ||
       input.wasRestored?.(service) ||
@@ -140,8 +147,9 @@ function occupiedAmong(
 ): Map<string, Occupied> {
   const hosts = (targets.length === 0 ? [] : nodes).map(({ name, addresses }) => ({
     name,
-    // These addresses are probed to learn the nodes' MACs. Leave out a member's address that lies
-    // in a pool, or that member would report it as an address that a Service is waiting for.
+    // These addresses are probed to learn the nodes' MACs. Leave out a member's own address if it
+    // lies in a pool. Asked about such an address, the member would conclude that a Service is
+    // waiting for it, and raise a false finding.
     addresses: addresses.filter(
       (it) => !topology.runsMember(name) || !config.pools.some((pool) => poolContains(pool, it)),
     ),
@@ -165,14 +173,16 @@ function contestsOf(
     const { answer, pool, balancer } = target;
     if (typeof answer === 'string') continue;
     const isMetalLb = balancer === 'MetalLB';
-    // An answer for MetalLB's address proves that MetalLB runs. It answers from user space, so
-    // unlike kube-vip it leaves no address on an interface when it stops.
+    // A node's answer for one of MetalLB's addresses proves that MetalLB is running, because
+    // MetalLB's own process sends the answers. The same does not hold for kube-vip, which can leave
+    // an address on an interface when it stops, so that the kernel goes on answering.
     const isCertain = isMetalLb && answer.host !== undefined && answer.configured === undefined;
     const isFromNode = !isOutsider(answer);
     const evidence = { ...target, address: answer.insteadOf ?? target.address };
-    // MetalLB competes for all pools, because it replaces every address outside its own ranges. If
-    // its controller finds such an address as it starts, it can choose as the replacement the
-    // address of a Service that it has not read yet, and so renumber that Service too.
+    // MetalLB competes for all pools, because it replaces every Service address that is outside its
+    // own ranges. That can harm other Services too. If MetalLB's controller finds such an address
+    // while it is starting, it has not read all Services yet. It may then choose a replacement that
+    // one of them already has, and so change that Service's address as well.
     for (const { name } of config.pools.filter((it) => isMetalLb || it.name === pool)) {
       const known = contests.get(name);
       const isStronger = (isCertain && !known?.isCertain) || (isFromNode && !known?.isFromNode);
@@ -191,8 +201,10 @@ function mustWaitFor(service: Service, target: Occupied): boolean {
   const { answer, pool } = target;
   if (answer === 'checking') return true;
   if (answer === 'unknown') return pool !== '' && !asksToLeave(service, target);
-  // A Service that asks for another address need not wait for a device that is not a node. But its
-  // request may be meant for the other load balancer, so it first gives that one a head start.
+  // If a device that is not a node answers for the old address, a Service that asks for a different
+  // address need not wait for that device to stop. But the request may be meant for the other load
+  // balancer, so the Service still waits while that load balancer has its head start (see
+  // head-start.ts).
   return !(isOutsider(answer) && asksToLeave(service, target) && !service.givesHeadStart);
 }
 
@@ -209,8 +221,8 @@ function allocatedUids({ allocations }: OtherBalancersInput): Set<string> {
 }
 
 /**
- * The Services whose status has an address from another controller, except those that Holdfast has
- * served for a while.
+ * Returns the Services whose status has an address from another controller. A Service that Holdfast
+ * has been serving for a while is left out, because its clients depend on Holdfast's address.
  */
 function foreignServices(services: readonly Service[], input: OtherBalancersInput): Set<Service> {
   const { config, allocations, memory, wallNowMs } = input;
@@ -230,8 +242,9 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
     const { uid, ingress, wroteIngress, allocatedWallMs } = service;
     const isNew = wallNowMs < (allocatedWallMs ?? wallNowMs) + NEW_FOR_MS;
     if (uids.has(uid)) return !wroteIngress && isNew && !hasOwnClass(service, input);
-    // Holdfast's field manager in the status may be from an earlier installation. So the address
-    // counts as ours only if this cluster has recorded it as the Service's former address.
+    // The status may name Holdfast as the writer of an address that an earlier installation of
+    // Holdfast gave out. So the address counts as ours only if this cluster has recorded it as the
+    // Service's former address.
     const isLeaving = ingress.some((address) =>
       memory.of(service, ipFamily(address)).some((it) => it.uid === uid && it.address === address),
     );
@@ -241,9 +254,10 @@ function foreignServices(services: readonly Service[], input: OtherBalancersInpu
 }
 
 /**
- * Whether only Holdfast serves the Service's class. That is certain for the class `holdfast`.
- * Another controller may serve a custom class too. This is assumed if a known load balancer has
- * left its traces on the Service, or if the status has been overwritten a second time.
+ * Whether Holdfast is the only controller that serves the Service's `loadBalancerClass`. That is
+ * certain for the class `holdfast`. A custom class may be served by another controller too.
+ * Holdfast assumes that it is if a known load balancer has left its traces on the Service, or if
+ * the status was overwritten again after Holdfast had restored it.
  */
 function hasOwnClass(service: Service, { wasRestored }: OtherBalancersInput): boolean {
   const { loadBalancerClass, annotatedBy, competitor } = service;
@@ -272,9 +286,10 @@ function foreignAddresses(
 }
 
 /**
- * Whether an address in this pool is taken over only once no other host answers for it. That does
- * not apply to a pool without ARP or NDP. Nor does it apply to a pool that is shared with another
- * cluster, whose holders take turns with whoever else answers.
+ * Whether Holdfast must wait until no other host answers ARP or NDP for an address of this pool,
+ * before it takes the address over. Two kinds of pool need no such wait: one that does not use ARP
+ * or NDP, and one that is shared with another cluster, whose holders already take turns with
+ * whoever else answers.
  */
 function needsSilence(pool: PoolSpec): boolean {
   const usesArp = pool.announce === undefined || pool.arp === true;

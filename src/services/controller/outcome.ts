@@ -42,7 +42,10 @@ export interface Outcome {
   readonly service: Service;
   readonly addresses: readonly string[];
   readonly problem: Problem | null;
-  /** Its pool has `interface: none`, so another tool announces it, if any does. */
+  /**
+   * Whether the Service's pool has `interface: none`. Holdfast then does not announce the address,
+   * although another tool may.
+   */
   readonly isParked?: boolean;
   /**
    * Why the Service did not get the first unallocated address, such as a device that uses it. Set
@@ -111,8 +114,9 @@ export function withCleanups(
 }
 
 /**
- * The problem of a Service that wants an address which a deleted Service still has. That happens
- * when the finalizer's load balancer has been uninstalled, and so never removes it.
+ * Describes the problem of a Service that wants an address which a deleted Service still has. A
+ * deleted Service stays for as long as it has a finalizer. If the load balancer that added the
+ * finalizer has been uninstalled, nothing removes it.
  */
 export function keptByFinalizer(address: string, claimant: Service, deleted: Service): Problem {
   const { namespace, name, keptBy = [] } = deleted;
@@ -128,8 +132,9 @@ export function keptByFinalizer(address: string, claimant: Service, deleted: Ser
 }
 
 /**
- * Why the annotation `holdfast/spread` has no effect, or null. A pool's `spread` causes no warning,
- * because it is only a default for those Services that can be spread.
+ * Returns why the Service's annotation `holdfast/spread` has no effect, or null. Only the
+ * annotation can cause this warning. The pool's setting `spread` never does, because it is just a
+ * default for those Services that can be spread.
  */
 function spreadProblem(
   { spread, localPods }: Service,

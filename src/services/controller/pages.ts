@@ -10,8 +10,8 @@ export interface Page<Item> {
 }
 
 /**
- * Kubernetes limits a page only by its number of objects. So a page that has too many bytes is
- * requested again with a lower number.
+ * Yields the pages of a list. Kubernetes can limit a page only by its number of objects, and not by
+ * its size. So if a page has too many bytes, it is requested again with fewer objects.
  */
 export async function* pages<Item>(
   get: (search: URLSearchParams, options: CallOptions) => Promise<Page<Item>>,

@@ -7,7 +7,10 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { Service } from './service.ts';
 import type { Topology } from './topology.ts';
 
-/** Returns a function that adds the facts. Use it only with state format 9, which they need. */
+/**
+ * Returns a function that adds the facts to an allocation. Use it only once all members support
+ * version 9 of the replicated state's format, which introduced those fields.
+ */
 export function placementFacts(
   pools: readonly PoolSpec[],
   services: readonly Service[],
@@ -27,8 +30,10 @@ export function placementFacts(
     const isIdle =
       (announce ?? shared) !== undefined &&
       !vip.services.some(({ key }) => topology.isServing(key, vip.address));
-    // Whether a move leaves the clients undisturbed. Connection handover covers only TCP, within
-    // one link. And a move breaks session affinity, which each node's kube-proxy keeps for itself.
+    // Whether the VIP can move without disturbing its clients. That needs connection handover,
+    // which works only for TCP and within one link. It also needs Services without session
+    // affinity, because each node's kube-proxy keeps its own affinity records, and the new holder
+    // would lack them.
     const isHandedOver = vip.services.every(
       ({ key, ports }) => !withAffinity.has(key) && ports.every((it) => it.protocol === 'tcp'),
     );

@@ -10,7 +10,10 @@ import type { Service } from './service.ts';
 /** By name. A namespace is missing until it has been read. */
 export type NamespaceLabels = ReadonlyMap<string, Labels>;
 
-/** `unknown` if it depends on namespace labels that have not been read. */
+/**
+ * Whether the Service may use the pool. The result is `unknown` if it depends on namespace labels
+ * that have not been read yet.
+ */
 export function poolAccess(
   service: Pick<Service, 'namespace' | 'labels' | 'localPods'>,
   pool: PoolSpec,
@@ -28,8 +31,9 @@ export function poolAccess(
 }
 
 /**
- * Whether the Service cannot use this pool because the pool is announced as one aggregated route.
- * That route would also lead a `Local` Service's clients to the nodes without its pods.
+ * Whether the Service cannot use this pool because it is `Local`, and the pool is announced as one
+ * aggregated route. A `Local` Service needs a route of its own, because the pool's route would also
+ * lead its clients to nodes that have none of its pods.
  */
 export function needsHostRoute({ localPods }: Pick<Service, 'localPods'>, pool: PoolSpec): boolean {
   return localPods !== null && isAggregated(pool);

@@ -29,8 +29,8 @@ export interface MemberHost {
   readonly name: string;
   readonly address: string;
   /**
-   * The member joined as a voter, so its API server is a backend even if it has not been discovered
-   * through Kubernetes.
+   * Whether the member joined as a voter. Its API server is then a backend of the control-plane
+   * VIP, even if it has not been discovered through Kubernetes.
    */
   readonly isBackend: boolean;
 }
@@ -51,7 +51,10 @@ export interface ResourcesView {
 
 export interface ResourcesChange extends Resources {
   readonly type: 'resources';
-  /** By the peer's name. A peer whose Secret cannot be read keeps its password. */
+  /**
+   * The BGP passwords, by the peer's name. A peer whose Secret cannot be read is missing here, and
+   * keeps its present password.
+   */
   readonly passwords: Readonly<Record<string, string>>;
 }
 
@@ -70,8 +73,8 @@ export interface OpenVips {
   readonly vips: readonly OpenVip[];
   readonly holderId: string;
   /**
-   * Whether kube-proxy on the VIPs' holder is in IPVS mode. Null while the mode is unknown, because
-   * that kube-proxy may not have written its rules yet.
+   * Whether kube-proxy on the holder of these VIPs is in IPVS mode. The mode is recognized by
+   * kube-proxy's rules, so this is null while kube-proxy may not have written them yet.
    */
   readonly isIpvsMode: boolean | null;
   /** The Service ports at which other members cannot connect. */
@@ -97,9 +100,9 @@ export interface ControllerConfig {
   /** The health checks have a token too, which needs renewal. */
   readonly hasProbeToken?: boolean;
   /**
-   * Set if Holdfast runs in a pod. The controller then ignores `token`, and uses the one that
-   * Kubernetes mounts in `accountDir`. `keepsToken` is true while a member of an older version
-   * still needs the stored token.
+   * Set if Holdfast runs in a pod. The controller then ignores `token`, and uses the token that
+   * Kubernetes mounts in `accountDir`. `keepsToken` says that the stored token must be kept anyway,
+   * because a member of an older version still needs it.
    */
   readonly pod?: { readonly accountDir: string; readonly keepsToken: boolean } | undefined;
   /** The API servers, in the order in which to try them. */
@@ -113,17 +116,17 @@ export interface ControllerConfig {
   readonly backends: readonly string[];
   readonly excludedIds: readonly string[];
   readonly nodeIds: readonly string[];
-  /** Absent until all members understand it (state format 8). */
+  /** Absent until all members support version 8 of the replicated state's format. */
   readonly notReadyIds?: readonly string[] | undefined;
-  /** Absent until all members understand it (state format 8). */
+  /** Absent until all members support version 8 of the replicated state's format. */
   readonly memberNodes?: readonly MemberNode[] | undefined;
-  /** Absent until all members understand it (state format 9). */
+  /** Absent until all members support version 9 of the replicated state's format. */
   readonly findings?: ControllerFindings | undefined;
-  /** The state format of the oldest member. */
+  /** The newest version of the replicated state's format that all members support. */
   readonly format: number;
   /**
-   * The VIPs of shared pools that their assigned member does not announce, because the other
-   * cluster serves them.
+   * The VIPs that their assigned member does not announce at present, because their pool is shared
+   * with another cluster and that cluster serves them.
    */
   readonly standingBy?: readonly string[] | undefined;
   /** What the holders report about egress. */
@@ -132,11 +135,17 @@ export interface ControllerConfig {
   readonly unserved?: readonly UnservedVips[] | undefined;
   /** All VIPs are about to be released, because Holdfast is being disconnected. */
   readonly isDisconnecting?: boolean | undefined;
-  /** The members that the control-plane VIP cannot spare now. Absent without `--hold-drain`. */
+  /**
+   * The members on which the control-plane VIP depends at the moment, so that a drain of their
+   * Nodes must wait. Absent without `--hold-drain`.
+   */
   readonly neededIds?: readonly string[] | undefined;
   /** Absent unless DHCP or UPnP is used. */
   readonly lan?: LanView | undefined;
-  /** Absent until all members understand custom resources (state format 8). */
+  /**
+   * Absent until all members support custom resources, which came with version 8 of the replicated
+   * state's format.
+   */
   readonly resources?: ResourcesView | undefined;
   readonly deadNodes?: DeadNodesView | undefined;
   readonly avoidance?: AvoidanceReport | undefined;
@@ -160,7 +169,7 @@ export type Change =
   | { readonly type: 'lan-requests'; readonly requests: LanRequests }
   | { readonly type: 'discovery'; readonly discovery: Discovery }
   | { readonly type: 'kubelets'; readonly kubelets: readonly MemberKubelet[] }
-  /** In base64; null if it is too large. */
+  /** The encoded endpoint map in base64; null if the map is too large. */
   | { readonly type: 'endpoint-map'; readonly map: string | null }
   | { readonly type: 'speaker-token'; readonly token: string }
   | { readonly type: 'member-nodes'; readonly memberNodes: readonly MemberNode[] }
@@ -196,8 +205,8 @@ export type FromController =
       readonly found: readonly ServiceDescription[] | null;
     }
   /**
-   * While Holdfast disconnects from Kubernetes: no Service's condition says any longer that the
-   * Service is announced.
+   * Sent during a disconnect from Kubernetes, once the status conditions of all Services have
+   * stopped saying that they are announced.
    */
   | { readonly kind: 'withdrawn' }
   | { readonly kind: 'report'; readonly report: ControllerReport };

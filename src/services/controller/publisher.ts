@@ -14,14 +14,21 @@ const CONCURRENCY = 4;
 const RETRY_MS: Millis = 4_000;
 /** A lasting warning is repeated this often, because Kubernetes deletes an Event after an hour. */
 const REPEAT_WARNING_MS: Millis = 30 * 60_000;
-/** Once another controller has overwritten the status twice, each correction waits longer. */
+/**
+ * If another controller overwrites a Service's status a second time, Holdfast waits before it
+ * writes its own address back. The wait starts at the first of these values, and grows with each
+ * further overwrite up to the second.
+ */
 const FIRST_BACKOFF_MS: Millis = 5_000;
 const MAX_BACKOFF_MS: Millis = 60_000;
-/** A status that stays correct for this long ends a conflict. */
+/**
+ * A conflict with another controller counts as over once the status has stayed correct for this
+ * long.
+ */
 const SETTLED_MS: Millis = 30_000;
 /**
  * For this long, a new Service gets no condition that says it is still waiting. It normally has its
- * address and a holder much sooner.
+ * address and a holder much sooner, so such a condition would only cost an extra write.
  */
 const NEW_SERVICE_MS: Millis = 5_000;
 
@@ -44,16 +51,20 @@ interface Progress {
   readonly firstSeenAt: Millis;
   isBusy: boolean;
   /**
-   * The resource version on which the last write was based. Nothing more is written to the status
-   * until the watch brings a newer one.
+   * The resource version on which the last write was based. While the watch still shows that
+   * version, our copy of the Service is out of date, so nothing more is written to its status.
    */
   outdatedVersion?: string;
   written?: Written;
-  /** The resource version in which another controller's address was last replaced. */
+  /**
+   * The Service's resource version when Holdfast last replaced another controller's address with
+   * its own.
+   */
   restoredVersion?: string | undefined;
   /**
-   * Holdfast has written conditions which say that it no longer serves the Service's class. They
-   * are written only once, because the controller that serves the class may overwrite them.
+   * Set once Holdfast has written conditions which say that it no longer serves the Service's
+   * class. It writes them only once. The controller that now serves the class may overwrite them,
+   * and the two must not keep undoing each other's writes.
    */
   isDisowned?: true;
   /** Set while another controller keeps overwriting the status. */
@@ -98,14 +109,17 @@ export class Publisher {
     return this.#outcomes.filter(({ service }) => service.isManaged).length;
   }
 
-  /** For each Service that is known to be left to another load balancer, which that is. */
+  /** Returns the other load balancer of each Service that is known to be left to one. */
   otherBalancers(): LeftTo[] {
     return this.#outcomes.flatMap(({ service: { leftTo } }) =>
       leftTo?.problem?.reason === 'OtherLoadBalancer' ? leftTo : [],
     );
   }
 
-  /** Whether another controller's address was replaced in an earlier version of the Service. */
+  /**
+   * Whether Holdfast has replaced another controller's address in this Service's status, and the
+   * Service has changed since.
+   */
   wasRestored({ uid, resourceVersion }: Service): boolean {
     return (this.#progress.get(uid)?.restoredVersion ?? resourceVersion) !== resourceVersion;
   }
@@ -165,7 +179,8 @@ export class Publisher {
     const { reportedAnnotations: reported = [] } = progress;
     const annotation = unread?.find((it) => !reported.includes(it));
     if (unread === undefined || annotation === undefined) return null;
-    // With a fixed name, the API server rejects the Event if the next leader sends it again.
+    // The Event's name is derived from the Service and the annotation. If the next leader sends the
+    // same warning, the API server thus rejects it as a duplicate.
     const metadata = { name: `${name}.${hashOf(uid + annotation).toString(16)}` };
     return this.#event(service, 'Warning', 'UnknownAnnotation', unreadWarning(annotation), metadata)
       .catch((error: unknown) => {
@@ -226,10 +241,11 @@ export class Publisher {
   }
 
   /**
-   * When Holdfast takes over an address from another load balancer, it becomes a field manager of
-   * that address, which records that it may change it. It gives that up again while another tool
-   * announces the address (`isParked`), so that it leaves the status alone after a migration has
-   * been rolled back.
+   * Keeps Holdfast's entry as a field manager of the Service's address up to date. Holdfast adds
+   * the entry when it takes the address over from another load balancer, and treats the entry as
+   * its permission to change the address. It removes the entry while another tool announces the
+   * address (`isParked`). That way, Holdfast leaves the status alone after a migration has been
+   * rolled back.
    */
   #updateOwnership({ service, isParked }: Outcome, progress: Progress): Promise<void> | null {
     const { namespace, name, resourceVersion, foreignEntries: ingress } = service;
@@ -244,7 +260,10 @@ export class Publisher {
     return this.#patch(service, progress, 'APPLY', object).then(() => undefined);
   }
 
-  /** False if the Service has changed or gone. */
+  /**
+   * Patches the Service's status. Returns false if the Service has been changed or deleted
+   * meanwhile.
+   */
   async #patch(
     { namespace, name, resourceVersion }: Service,
     progress: Progress,

@@ -61,7 +61,10 @@ export interface Observed
 
 export interface Reconciled extends Pick<Plan, 'unprobed'> {
   readonly changes: readonly Change[];
-  /** Valid once the changes are committed. */
+  /**
+   * What was decided for each Service. These outcomes hold only once the changes have been
+   * committed.
+   */
   readonly outcomes: readonly Outcome[];
   readonly egress: EgressPlan['descriptions'];
 }

@@ -16,13 +16,16 @@ export interface Resource<Raw, Summary> {
   readonly trim?: (object: Raw) => void;
   /** Null for an object that is of no interest. */
   readonly summarize: (object: Raw) => Summary | null;
-  /** Also called for every object, with null for one that was deleted. */
+  /**
+   * Called for every object, even one for which `summarize` returns null. `object` is null if it
+   * was deleted.
+   */
   readonly onObject?: (uid: string, object: Raw | null) => void;
 }
 
 interface WatchEvent<Raw> {
   readonly type: 'ADDED' | 'MODIFIED' | 'DELETED' | 'BOOKMARK' | 'ERROR';
-  /** A Status if the type is ERROR. */
+  /** The object that changed. If the event's type is ERROR, this is a Kubernetes Status instead. */
   readonly object: Raw & {
     readonly message?: string;
     readonly code?: number;
@@ -34,13 +37,16 @@ export interface Mirror<Summary> {
   /** By UID. */
   readonly items: ReadonlyMap<string, Summary>;
   /**
-   * Keeps `items` current until the watch fails. Once `end` is aborted, it also stops, but only
-   * when the server next ends the watch.
+   * Keeps `items` current until the watch fails. Aborting `end` stops it too, but not at once: it
+   * stops when the server next ends the watch.
    */
   follow(clock: Clock, onChange: () => void, end?: AbortSignal): Promise<never>;
 }
 
-/** Resolves only with a complete, consistent list: a missing Service would lose its address. */
+/**
+ * Lists the objects, and resolves only once the list is complete and consistent. With a partial
+ * list, a Service that is missing would count as deleted, and lose its address.
+ */
 export async function mirror<Raw extends KubernetesObject, Summary>(
   api: Api,
   { path, query, trim, summarize, onObject }: Resource<Raw, Summary>,

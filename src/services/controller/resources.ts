@@ -1,6 +1,7 @@
 /**
  * Copies AddressPools and BGPPeers into the replicated state, and writes their status. It acts only
- * on complete lists, so missing CRDs, a missing permission or an outage change nothing.
+ * on complete lists. So if the CRDs or a permission are missing, or the API is down, the pools and
+ * peers that are in effect stay as they are.
  */
 
 import type { KubernetesObject } from '@kubernetes/client-node';
@@ -68,7 +69,10 @@ export class ResourceSync {
     this.#deps = deps;
   }
 
-  /** Resources that cannot be listed are an error only if some are in effect. */
+  /**
+   * The error to report, or null. A failure to list the resources is reported only if some of them
+   * are in effect, because a cluster that uses none does not need their CRDs.
+   */
   get error(): string | null {
     const [listError = null] = this.#listErrors.values();
     return this.#syncError ?? (isEmpty(this.#current()) ? null : listError);
@@ -90,7 +94,8 @@ export class ResourceSync {
 
   /**
    * Resolves after the first attempt to copy the resources into the replicated state. The allocator
-   * must wait for that, or Services would lose their addresses from the AddressPools.
+   * must wait for that. If it ran before it knew the AddressPools, it would take away the addresses
+   * that Services have from them.
    */
   async start(): Promise<void> {
     for (const kind of kinds) void this.#follow(kind, await this.#list(kind));
@@ -172,7 +177,7 @@ export class ResourceSync {
     );
     if (pools.length + peers.length === 0 && isEmpty(this.#current()) && this.#last === null)
       return null;
-    // The schemas take memory, so they are loaded only once there are resources.
+    // This module is loaded only once there are resources, because its schemas take memory.
     const { planResources, secretsOf } = await import('../resources/plan.ts');
     await this.#readSecrets(secretsOf(peers, this.#current().peers));
     const current = this.#current();
@@ -257,8 +262,9 @@ export class ResourceSync {
     const { api, clock } = this.#deps;
     const now = new Date(clock.wallNow()).toISOString().replace(/\.\d+/, '');
     const status = stamped(wanted, object, now);
-    // A CRD that has not been upgraded drops `observedGeneration`. Once the status has been
-    // written, assume that the field is there, or the write would be repeated forever.
+    // If the CRD has not been upgraded, the API server drops `observedGeneration` from the status
+    // that we write. The status would then always seem outdated, and be written forever. So once it
+    // has been written, treat a missing field as correct.
     const { observedGeneration = this.#written.has(object) ? object.generation : 0 } =
       object.status;
     if (sameData(status, { ...object.status, observedGeneration })) return;

@@ -1,6 +1,7 @@
 /**
- * Reads BGP passwords from Secrets. They are polled by name, so `get` on those names is the only
- * permission needed. No message contains a Secret's content.
+ * Reads BGP passwords from Secrets. Each Secret is polled by name instead of being watched, so the
+ * only permission needed is `get` on those names. No error or log message contains a Secret's
+ * content.
  */
 import type { V1Secret } from '@kubernetes/client-node';
 import type { SecretReference } from '../../cluster/spec/routing.ts';

@@ -1,6 +1,7 @@
 /**
- * ServiceLB, the load balancer of k3s and RKE2, publishes the Nodes' own addresses. Once it is
- * disabled, those stay in each Service's status, and so does its finalizer. Pure.
+ * ServiceLB, the load balancer of k3s and RKE2, writes the Nodes' own addresses into each Service's
+ * status. When ServiceLB is disabled, it leaves those addresses and its finalizer behind. This file
+ * detects a running ServiceLB, and the leftovers of a disabled one. Pure.
  */
 import type { Problem } from './outcome.ts';
 import { cleanupFinalizer, type Service } from './service.ts';
@@ -27,8 +28,8 @@ export function withServiceLb(
     if (!isManaged || loadBalancerClass !== undefined) return service;
     if (isRunning)
       return { ...service, competitor: { name: 'ServiceLB', remedy: serviceLbRemedy } };
-    // Addresses that Cilium wrote are not stale. Its Node IPAM also publishes the Nodes' addresses,
-    // and may be what has replaced ServiceLB.
+    // Node addresses that Cilium wrote are not leftovers of ServiceLB. Cilium's Node IPAM also
+    // publishes the Nodes' addresses, and may be the load balancer that has replaced ServiceLB.
     const isStale =
       !wroteIngress &&
       !otherWriter.startsWith('cilium') &&
@@ -41,7 +42,10 @@ export function withServiceLb(
   });
 }
 
-/** Holdfast may write only the status of a Service, so it cannot remove the finalizer itself. */
+/**
+ * Warns about the Services that still have ServiceLB's finalizer. The user must remove it, because
+ * Holdfast has permission to write only a Service's status.
+ */
 export function finalizerWarnings(services: readonly Service[]): [Service, Problem][] {
   const patch = JSON.stringify({
     metadata: { '$deleteFromPrimitiveList/finalizers': [cleanupFinalizer] },

@@ -43,7 +43,10 @@ export interface EgressRequest {
   readonly invalid?: string;
 }
 
-/** Cilium drops, or may drop, packets to a Service's address on any port that no Service has. */
+/**
+ * Says that Cilium drops, or may drop, packets to a Service's address on every port that no Service
+ * declares.
+ */
 export interface PortDrop {
   readonly isCertain: boolean;
   /** Says what Cilium does, and what to do about it. */
@@ -66,28 +69,33 @@ export interface LeftTo {
 }
 
 /**
- * What other software means for a Service. These fields are set by `cilium.ts`, `service-lb.ts` and
- * `other-balancers.ts`.
+ * How other software, such as another load balancer, affects a Service. These fields are set by
+ * `cilium.ts`, `service-lb.ts` and `other-balancers.ts`.
  */
 interface Surroundings {
-  /** Another load balancer that serves it too. */
+  /** Another load balancer that also serves this Service. */
   readonly competitor?: { readonly name: string; readonly remedy: string };
-  /** Its status has the addresses of a load balancer that no longer runs. */
+  /** The Service's status has the addresses of a load balancer that no longer runs. */
   readonly hasStaleIngress?: boolean;
-  /** Another controller's address in its status takes precedence over an allocation. */
+  /**
+   * Another controller has written an address into the Service's status, and that address takes
+   * precedence over the one that Holdfast has allocated.
+   */
   readonly isYielded?: boolean;
   readonly leftTo?: LeftTo;
   /**
-   * Addresses in its status that Holdfast must not take over, because a host may answer for them.
+   * Addresses in the Service's status that Holdfast must not take over, because another host may
+   * still answer ARP or NDP for them.
    */
   readonly occupied?: readonly string[];
   /**
-   * Another controller has replaced the address in its status. Holdfast does not write its own back
-   * until that address has been probed.
+   * Another controller has replaced Holdfast's address in the Service's status. Holdfast leaves the
+   * status as it is until the other controller's address has been probed.
    */
   readonly keepsStatus?: boolean;
   /**
-   * Holdfast is waiting, so that a load balancer that may still run can give it an address first.
+   * Holdfast is waiting before it serves this Service, so that another load balancer that may still
+   * be running can give the Service an address first.
    */
   readonly givesHeadStart?: boolean;
   readonly hasStaleFinalizer?: boolean;
@@ -100,17 +108,23 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly resourceVersion: string;
   readonly created: string;
   readonly labels?: Labels;
-  /** Set once it has been deleted: the finalizers that keep it. */
+  /** Set if the Service has been deleted but still exists. Lists the finalizers that keep it. */
   readonly keptBy?: readonly string[];
   readonly loadBalancerClass?: string;
   readonly hasCleanupFinalizer?: boolean;
-  /** False if it belongs to another load balancer, only has external IPs, or is ignored. */
+  /**
+   * Whether Holdfast serves the Service. False if the Service belongs to another load balancer,
+   * only has external IPs, or has opted out.
+   */
   readonly isManaged: boolean;
-  /** It is of Holdfast's class, but has opted out by annotation. */
+  /** The Service has a class that Holdfast serves, but has opted out by annotation. */
   readonly isIgnored?: true;
-  /** It has a load balancer, but not of a class that this cluster serves. */
+  /** The Service has the type LoadBalancer, but a class that this cluster does not serve. */
   readonly isOtherClass?: true;
-  /** It is no longer Holdfast's, and still has an address or a condition that Holdfast wrote. */
+  /**
+   * Holdfast no longer serves the Service, but its status still has an address or a condition that
+   * Holdfast wrote.
+   */
   readonly needsCleanup?: true;
   readonly families: readonly IpFamily[];
   readonly needsAllFamilies: boolean;
@@ -123,14 +137,23 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
   readonly wantsUpnp?: boolean;
   /** The name of the pool that it asks for; empty for any. */
   readonly pool: string;
-  /** It names the pool with `holdfast/pool`, and not with another load balancer's annotation. */
+  /**
+   * The Service names its pool with `holdfast/pool`, and not with another load balancer's
+   * annotation.
+   */
   readonly namesOwnPool?: true;
   /** The one interface of its pool on which it wants to be announced. */
   readonly interface?: string;
   readonly sharingKey: string;
-  /** The other namespaces with whose Services it may share an address; absent for all. */
+  /**
+   * The other namespaces whose Services may share an address with this one. If absent, every
+   * namespace may.
+   */
   readonly sharesWith?: readonly string[];
-  /** With `externalTrafficPolicy: Local`, identifies the pods that it selects; else null. */
+  /**
+   * For a Service with `externalTrafficPolicy: Local`, a string that identifies the pods that it
+   * selects. Null for any other Service.
+   */
   readonly localPods: string | null;
   readonly healthCheckPort?: number;
   /** Overrides the pool's `spread`. */
@@ -156,7 +179,10 @@ interface RequestReader {
   readonly annotations: Readonly<Record<string, string>>;
   /** A setting's value, under whichever of its names it is set. Empty if unset or too long. */
   readonly read: (setting: Setting) => string;
-  /** In the order in which they were found. The Service reports only the first. */
+  /**
+   * What is wrong with the request, in the order found. Only the first error is reported for the
+   * Service.
+   */
   readonly errors: string[];
 }
 
@@ -356,8 +382,9 @@ function trafficOf(
 }
 
 /**
- * The key under which a Service may share its address. kube-vip has no such key: its Services share
- * an address by requesting the same one. They therefore get an implicit key, `kube-vip/NAMESPACE`.
+ * Returns the Service's sharing key. Only Services with the same key may share an address. kube-vip
+ * has no such key, and its Services share an address just by requesting the same one. So that this
+ * keeps working, they get the implicit key `kube-vip/NAMESPACE`.
  */
 function sharingOf(
   read: (setting: Setting) => string,
@@ -368,8 +395,9 @@ function sharingOf(
   const unrestricted = read('sharingKey');
   const key = unrestricted || read('ciliumSharingKey');
   if (key === '') return { sharingKey: isOfKubeVip ? implicit : '' };
-  // A Service must not get another namespace's implicit key by spelling it out. A leading space
-  // makes such a key differ, and no annotation can have one, because they are trimmed.
+  // A user could write another namespace's implicit key into the annotation, to share that
+  // namespace's address. To prevent that, such a key gets a leading space. It then matches no
+  // implicit key, and no annotation can start with a space, because their values are trimmed.
   const sharingKey = key.startsWith('kube-vip/') && key !== implicit ? ` ${key}` : key;
   if (unrestricted !== '') return { sharingKey };
   const sharesWith = read('sharesWith').split(/\s*,\s*/);

@@ -1,4 +1,7 @@
-/** Creates and deletes the ServiceAccount with the operator's kubeconfig, which is never stored. */
+/**
+ * Creates and deletes the controller's ServiceAccount. This uses the operator's kubeconfig, which
+ * is never stored.
+ */
 import { statSync } from 'node:fs';
 import { dirname } from 'node:path';
 import type { V1Service, V1ServiceAccount } from '@kubernetes/client-node';
@@ -73,8 +76,8 @@ export function deleteAccount(kubeconfig: string): Promise<void> {
 }
 
 /**
- * Deletes what `--hold-drain` created. The controller's permission goes first, so that it cannot
- * create the pods again.
+ * Deletes the objects that `--hold-drain` created. The controller's permission to create pods is
+ * deleted first, so that the controller cannot recreate the pods that are deleted afterwards.
  */
 export function deleteDrainHold(kubeconfig: string): Promise<void> {
   return withKubeconfig(kubeconfig, 'delete the drain hold', async (api) => {
@@ -152,7 +155,7 @@ export async function loadKubeconfig(
     for (const path of [caFile, certFile, keyFile]) if (path) checkCredentialFile(path);
     caCertificate = bufferFromFileOrString(caFile, caData)?.toString() ?? '';
   } catch (error) {
-    // A parser's message quotes the file, which contains credentials.
+    // Do not pass on a parser's message, because it quotes the file, which contains credentials.
     throw invalid(errorCode(error) === undefined ? 'it is malformed' : describeError(error));
   }
   const cluster = config.getCurrentCluster();
@@ -164,7 +167,10 @@ export async function loadKubeconfig(
   return { config, target: { server, serverName, caCertificate } };
 }
 
-/** Checks the file first, because the client library would read a file of any size. */
+/**
+ * Refuses a path that is not a regular file of reasonable size. Call this before the client library
+ * reads the file, because the library has no size limit.
+ */
 function checkCredentialFile(path: string): void {
   const stats = statSync(path);
   if (stats.isFile() && stats.size <= 1024 * 1024) return;

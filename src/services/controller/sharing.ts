@@ -3,7 +3,10 @@ import { hashOf } from '../../base/rendezvous.ts';
 import type { Allocation, ServicePort } from '../../cluster/state/services.ts';
 import { MAX_PORTS_PER_ADDRESS, type Service } from './service.ts';
 
-/** Why the Service cannot join the users of an address, or null. */
+/**
+ * Returns why the Service cannot share an address with `users`, the Services that already have it,
+ * or null if it can.
+ */
 export function sharingProblem(service: Service, users: readonly Service[]): string | null {
   const [first] = users;
   if (first === undefined) return null;
@@ -34,8 +37,9 @@ function admits({ namespace, sharesWith }: Service, other: Service): boolean {
 }
 
 /**
- * Whether the Service still has the sharing key, traffic policy and selector that the allocation
- * recorded, and these ports. If not, it has been edited.
+ * Whether the Service still has the sharing key, traffic policy and pod selector that the
+ * allocation recorded, and still has the given ports. A difference shows that the Service has been
+ * edited.
  */
 export function hasSameTerms(
   service: Service,

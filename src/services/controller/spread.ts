@@ -1,4 +1,7 @@
-/** Marks the allocations whose connections are spread, and adds the weight of each member. Pure. */
+/**
+ * Marks the allocations whose connections the holder spreads over all members that have a pod of
+ * the Service, and adds each member's weight. Pure.
+ */
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import type { Service } from './service.ts';
@@ -15,11 +18,11 @@ export function withSpread(
   const result = new Map(allocations);
   for (const [address, allocation] of allocations) {
     const pool = pools.find(({ name }) => name === allocation.pool);
-    // Only `Local` Services are spread, and not in a routed pool. Spreading needs the members to
-    // share a link, which members that announce to routers may not do.
+    // Only `Local` Services are spread. A routed pool is not spread either, because spreading needs
+    // the members to be on one link, and in a routed pool they can be on different links.
     if (allocation.localMembers === null || pool?.announce !== undefined) continue;
-    // Nor is a pool with several interfaces spread, because a packet could be forwarded to its node
-    // on another link than the one that its client is on.
+    // A pool with several interfaces is not spread. The holder could forward a packet to the pod's
+    // node on a different link from the one that the client is on.
     if (pool?.interfaces !== undefined) continue;
     const users = allocation.services.flatMap(({ uid }) => byUid.get(uid) ?? []);
     const local = users.filter(({ isManaged, localPods }) => isManaged && localPods !== null);

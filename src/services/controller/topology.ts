@@ -12,13 +12,16 @@ import type { MemberHost } from './protocol.ts';
 import { trimSlice } from './trim.ts';
 
 /**
- * Takes the place of a member ID in an allocation's `localMembers` if the only ready endpoints are
- * on nodes that run no member. `status` reports that.
+ * A placeholder that an allocation's `localMembers` has instead of member IDs if all ready
+ * endpoints are on nodes that run no member. It lets `status` report that as the reason why the VIP
+ * has no holder.
  */
 export const nonMember = 'non-member';
 
 const MAX_DISCOVERED = 32;
-/** For a node whose kubelet has not reported its port. */
+/**
+ * The kubelet's default port, which is assumed for a Node whose kubelet has not reported its port.
+ */
 export const assumedPort = { port: 10_250, isAssumed: true } as const;
 const apiService = 'default/kubernetes';
 const ciliumPlaceholder = '192.192.192.192';
@@ -58,7 +61,10 @@ export interface Slice {
   readonly terminatingNodes: readonly string[];
   /** It has a ready endpoint that is on no node, such as a server outside the cluster. */
   readonly hasExternal?: true;
-  /** Its endpoint stands for Cilium's Envoy on every node. */
+  /**
+   * The slice's endpoint is only a placeholder for Cilium's Envoy proxy, which serves the Service
+   * on every node.
+   */
   readonly isPlaceholder?: true;
   readonly apiServers: readonly Omit<DiscoveredServer, 'isExternal'>[];
 }
@@ -114,7 +120,8 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
   const ready = endpoints.filter(({ conditions }) => conditions?.ready !== false);
   const nodesOf = (some: typeof endpoints): string[] =>
     some.flatMap(({ nodeName }) => nodeName ?? []).sort();
-  // Only the slice that the API servers maintain themselves may add backends.
+  // Backends of the control-plane VIP are discovered only from the slice that the API servers
+  // maintain themselves. Any other slice of the `kubernetes` Service is ignored for that purpose.
   const port =
     service === apiService && metadata?.name === 'kubernetes' ? slice.ports?.[0]?.port : undefined;
   return {
@@ -184,7 +191,10 @@ export class Topology {
     });
   }
 
-  /** Whether any Service has a ready endpoint on this node, which need not exist anymore. */
+  /**
+   * Whether any Service has a ready endpoint on the node with this name, even if its Node object
+   * has been deleted.
+   */
   isServedBy(node: string): boolean {
     return [...this.#slices.values()].flat().some(({ readyNodes }) => readyNodes.includes(node));
   }
@@ -202,7 +212,10 @@ export class Topology {
     return this.#memberByNode.has(node);
   }
 
-  /** Like kube-proxy, falls back to terminating endpoints while none is ready. */
+  /**
+   * Returns the members whose nodes have a ready endpoint of the Service. While no endpoint is
+   * ready, terminating endpoints count instead, as they do for kube-proxy.
+   */
   membersWithEndpoint(service: string, address: string): readonly string[] {
     const slices = this.#slicesOf(service, address);
     const ready = this.idsOn(slices.flatMap(({ readyNodes }) => readyNodes));
@@ -276,7 +289,8 @@ export class Topology {
   discover(former: readonly DiscoveredServer[], vips: readonly string[]): Discovery {
     const listed = (this.#slices.get(apiService) ?? []).flatMap(({ apiServers }) => apiServers);
     // An API server leaves the EndpointSlice while it restarts. Keep it as a backend if its Node
-    // still exists: health checks cover the restart, without a change of the configuration.
+    // still exists. The health checks keep clients away from it during the restart, so the
+    // configuration need not change twice.
     const kept = former.filter(
       ({ address }) => listed.length === 0 || this.#nodeAt(address)?.isControlPlane,
     );
@@ -284,18 +298,20 @@ export class Topology {
     const backends = this.#members
       .filter(({ isBackend }) => isBackend)
       .map(({ address }) => address);
-    // An external server becomes a backend although it is not a member. One that is no longer
-    // listed counts only if it was external before. Otherwise a dead host that was removed as a
-    // member would return as a backend.
+    // An external API server is one on a host that is not a member, and it becomes a backend too. A
+    // server that has left the EndpointSlice can be external only if it was external before.
+    // Without that rule, a dead host that was removed from the members would come back as an
+    // external backend.
     const candidates = [...listed, ...kept.filter((server) => server.isExternal)];
     const isExternal = (address: string): boolean => {
       if (backends.includes(address)) return false;
       if (!candidates.some((server) => server.address === address)) return false;
       const node = this.#nodeAt(address);
       if (node !== undefined) return this.#memberByNode.get(node.name)?.isBackend !== true;
-      // No Node has this address. If the API servers advertise another network than the members
-      // use, it may be a member's second address. So it counts as external only if some member's
-      // own address is among the servers, which shows that the networks are the same.
+      // No Node has this address, so it is either an external server's, or a member's address on a
+      // second network that the API servers advertise. The second case is ruled out if the listed
+      // servers include some member's own address, because both then use the same network. Only
+      // then does the address count as external.
       return backends.some((each) => servers.has(each));
     };
     return {

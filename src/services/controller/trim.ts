@@ -7,7 +7,10 @@ import { MAX_PORTS_PER_ADDRESS } from './service.ts';
 
 const MAX_ENTRIES = 256;
 const MAX_CHARS = 253;
-/** One more port than allowed is kept, so that a Service with too many is still reported. */
+/**
+ * The list of ports is cut to one more than is allowed, so that a Service with too many ports is
+ * still recognized and reported.
+ */
 const MAX_PORTS = MAX_PORTS_PER_ADDRESS + 1;
 
 export function trimService({ metadata = {}, spec = {}, status }: V1Service): void {
@@ -32,7 +35,10 @@ function firstEntries(labels: Record<string, string>): Record<string, string> {
   return entries.length > MAX_ENTRIES ? Object.fromEntries(entries.slice(0, MAX_ENTRIES)) : labels;
 }
 
-/** A copy, because V8's slice of a string keeps the whole string in memory. */
+/**
+ * Returns the start of the text as a copy. A plain slice would not free any memory, because V8
+ * keeps the whole original string for it.
+ */
 function firstChars(text: string): string {
   return text.length > MAX_CHARS ? Buffer.from(text.slice(0, MAX_CHARS)).toString() : text;
 }

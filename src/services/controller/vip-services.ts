@@ -1,6 +1,7 @@
 /**
- * Gives control-plane VIPs to the Services that the spec names. Publishing the address is enough:
- * kube-proxy then translates the Services' ports on the host that has it. Pure.
+ * Lets the Services that the spec names share a control-plane VIP. Holdfast only has to write the
+ * VIP into such a Service's status. kube-proxy on the VIP's holder then forwards the Service's
+ * ports to its pods. Pure.
  */
 import { nowhere } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -20,7 +21,7 @@ const MAX_PROBES = 32;
 
 export interface VipTerms {
   readonly vips: readonly OpenVip[];
-  /** Why no Service at all can use these VIPs. */
+  /** Why no Service at all can use these VIPs, not even one that already has the address. */
   readonly refusal?: string | undefined;
   /**
    * Why no further Service can use these VIPs. A Service that already has the address keeps it, and
@@ -59,8 +60,8 @@ export function openVipsOf(
 }
 
 /**
- * Whether kube-proxy is in IPVS mode. After a reboot, nothing shows its mode for a while, so the
- * mode that was recorded earlier counts.
+ * Whether kube-proxy is in IPVS mode. For a while after a reboot, nothing on the host shows
+ * kube-proxy's mode. The mode that was recorded earlier is used during that time.
  */
 export function isIpvsMode({ openVips, findings, connection }: ControllerConfig): boolean {
   const wasSeen = findings?.ipvsSeenBy !== undefined && findings.ipvsSeenBy === connection.id;
@@ -90,8 +91,8 @@ export function vipTermsOf(config: ControllerConfig, topology: Topology): VipTer
       'Kubernetes Node and so cannot forward to pods; run a kubelet and kube-proxy on every voter';
     return { vips, obstacle, recorded };
   }
-  // Until the holder's Node is ready, its kube-proxy may not have started, and may yet turn out to
-  // be in IPVS mode.
+  // Services must not get the VIP if kube-proxy is in IPVS mode. Until the holder's Node is ready,
+  // its kube-proxy may not have started, so its mode is not known, and new Services must wait.
   if (topology.notReadyIds().includes(openVips.holderId))
     return { vips, obstacle: "its holder's Node is not ready", recorded };
   return { vips, recorded };
@@ -182,9 +183,10 @@ function refusalOf(
 }
 
 /**
- * Refuses the VIP if Cilium may then drop its other ports, including the API's. A Service that
- * already has the VIP loses it only if that is certain. If Cilium did drop those ports, the API
- * would be down already.
+ * Refuses the Service a control-plane VIP if Cilium may then drop packets to the VIP's other ports,
+ * including the Kubernetes API's. A Service that already has the VIP loses it only if the dropping
+ * is certain. A mere possibility is not enough in that case, because if Cilium did drop those
+ * packets, the API would be down already.
  */
 function dropProblem({ portDrop }: Service, isPublished: boolean): string | undefined {
   if (portDrop === undefined || (isPublished && !portDrop.isCertain)) return undefined;
@@ -212,9 +214,12 @@ function unusable([vip]: readonly OpenVip[], what: string, why: string): Problem
 }
 
 /**
- * The Service as the allocator should see it, without the families that a control-plane VIP covers.
- * A Service that was refused the VIP is made to request that VIP, which the allocator never hands
- * out. It thus keeps a pool address that it has, and gets no new one.
+ * Returns the Service as the pool allocator should see it, that is, without the address families
+ * that a control-plane VIP covers.
+ *
+ * A Service that was refused the VIP is presented as requesting that VIP. The allocator can never
+ * meet that request, so the Service keeps any pool address that it already has, but gets no new
+ * one.
  */
 function remainder(service: Service, decision: Decision | undefined): Service {
   if (decision === undefined) return service;

@@ -73,8 +73,9 @@ function removalStep(address: string, configured: string, host: string): string 
 }
 
 /**
- * The kubectl command that gets a Service a new address from Holdfast. It clears the address in the
- * status. If the Service requests an address or a pool, it overrides that request instead.
+ * Returns the kubectl command with which a user gets a Service a new address from Holdfast.
+ * Normally the command clears the address in the Service's status. But if the Service requests an
+ * address or a pool, the command overrides that request.
  */
 export function takeoverCommand({ namespace, name, pool, requested }: Service): string {
   const kubectl = `kubectl -n ${namespace}`;

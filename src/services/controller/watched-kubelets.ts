@@ -7,12 +7,13 @@ import type { ControllerConfig } from './protocol.ts';
 import { assumedPort, type KubeNode, type Topology } from './topology.ts';
 
 /**
- * The kubelets of the members' Nodes. An operator who deletes a dead Node, or removes its member,
- * does not remove its pods from their Services: Kubernetes takes another minute. So such a node
- * stays on the list for as long as it has a ready endpoint.
+ * Returns the kubelets of the members' Nodes. A node stays on the list for as long as it has a
+ * ready endpoint, even if an operator has deleted its Node or removed its member. The node must
+ * still be avoided then, because Kubernetes takes another minute to remove its pods from their
+ * Services.
  *
- * @param hasServices whether any Service has a VIP. If so, `status` reports dead nodes, so they are
- *   probed even if avoiding them is turned off.
+ * @param hasServices whether any Service has a VIP. If so, the kubelets are probed even if avoiding
+ *   dead nodes is turned off, because `status` still reports dead nodes.
  */
 export function watchedKubelets(
   { connection, deadNodes, members, format }: ControllerConfig,

@@ -1,8 +1,8 @@
 /**
- * A pool can name a gateway, through which the replies from its VIPs must leave. This installs the
- * rules for that on every member that has the pool's interface: with spreading and connection
- * handover, it is not only the holder that replies. A network manager or a firewall may remove the
- * rules at any time, so they are checked twice a second.
+ * A pool can name a gateway, through which the replies from its VIPs must leave. This file installs
+ * the routing rules for that. Every member that has the pool's interface gets them, because with
+ * spreading and connection handover, other members than the holder send replies too. A network
+ * manager or a firewall may remove the rules at any time, so they are checked twice a second.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -76,7 +76,10 @@ export class Gateways {
     if (this.#timer === null && hasGateway) this.#checkAfter(0);
   }
 
-  /** The rules stay, for the connections that this host serves without its agent. */
+  /**
+   * Stops checking, but leaves the rules installed. This host can go on serving open connections
+   * while its agent is stopped, and their replies still need the rules.
+   */
   stop(): void {
     this.#phase = 'stopped';
     this.#timer?.cancel();
@@ -122,7 +125,7 @@ export class Gateways {
     }));
   }
 
-  /** Faults come before advice. */
+  /** Lists the problems, with real faults before those that are only advice. */
   #problems(): readonly GatewayProblem[] {
     if (this.#routes.length === 0) return [];
     const { state, places, ipOf } = this.#deps;
@@ -158,8 +161,8 @@ export class Gateways {
     if (count > gatewaySlots(pools).size) failure ??= `at most ${MAX_SLOTS} pools can have one`;
     if (failure !== null && this.#failure === null)
       log.warn('services.gateway-failed', { reason: failure });
-    // If no pool has a gateway, a failure is no fault. Such a host need not support nftables or
-    // routing rules.
+    // Report a failure only if some pool has a gateway. Without one, no rules are needed, so it
+    // does not matter if this host lacks support for nftables or routing rules.
     this.#failure = count > 0 ? failure : null;
     this.#phase = 'waiting';
     if (this.#failure !== null) this.#checkAfter(RETRY_MS);

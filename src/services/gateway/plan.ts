@@ -20,8 +20,9 @@ export function gatewayRoutes(
   ownAddress: string | null,
 ): GatewayRoute[] {
   const slots = gatewaySlots(state.spec.pools);
-  // Deleted pools go first. The first rule that matches applies, and the addresses that Services
-  // still have from a deleted pool may lie within another pool.
+  // Put the deleted pools first, because the first routing rule that matches applies. An address
+  // that a Service still has from a deleted pool may also lie within another pool, and must keep
+  // using the deleted pool's gateway.
   const pools = state.spec.pools?.toSorted((a, b) => Number(!a.deleted) - Number(!b.deleted)) ?? [];
   return pools.flatMap((pool) =>
     gatewaysOf(pool).flatMap((gateway): GatewayRoute[] => {
@@ -61,8 +62,8 @@ function rangesOf({ services }: ClusterState, pool: PoolSpec): readonly string[]
 const firstOf = (range: string): string => range.split('-')[0] ?? '';
 
 /**
- * The link on which the pool's addresses are. If they are on several, the one in the gateway's
- * subnet.
+ * Returns the link on which the pool's addresses are. If they are on several links, returns the
+ * link whose subnet contains the gateway.
  */
 function linkOf(
   places: Places,
@@ -70,8 +71,8 @@ function linkOf(
   ranges: readonly string[],
   gateway: Gateway,
 ): Link | undefined {
-  // Try both ends of each range. One may be this host's own address, for which `place` returns no
-  // interface.
+  // Look up the interface for both ends of each range. One end alone is not enough, because it may
+  // be this host's own address, for which `place` returns no interface.
   const ends = ranges.flatMap((range) => range.split('-'));
   const names = new Set(ends.map((address) => places.place(address, pool.name).interface));
   const links = places.links.filter(({ name }) => names.has(name));

@@ -42,7 +42,11 @@ export function missingSubnet({ route, hasSubnet }: RouteFacts): GatewayProblem[
   return [{ route, code: 'service-gateway-setting', message, remedy }];
 }
 
-/** @param members the members' addresses, none of which is likely to be a router's */
+/**
+ * Warns if the gateway's address is unlikely to be a router's.
+ *
+ * @param members the members' addresses. A gateway with one of these is probably a mistake.
+ */
 export function wrongAddress(route: GatewayRoute, members: readonly string[]): GatewayProblem[] {
   const what = unlikelyRouter(route.gateway, route.subnets, members);
   if (what === null) return [];

@@ -1,4 +1,7 @@
-/** Finds the pools whose replies to routed clients leave through another interface. Pure. */
+/**
+ * Finds the pools for which this host would send replies to clients behind a router through a
+ * different interface from the one that has the pool's addresses. Pure.
+ */
 import { ipFamily } from '../../base/ip.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';

@@ -13,8 +13,9 @@ const REPLY_TIMEOUT_MS: Millis = 500;
 const REPEAT_MS: Millis = 10_000;
 const FORGET_MS: Millis = 60_000;
 /**
- * A member's reply must look like `32 dev eth0`. It may come from a speaker, which is trusted less
- * than a voter, and it becomes part of a command that the operator runs.
+ * The form that a member's reply must have, as in `32 dev eth0` (a prefix length and an interface).
+ * The check is strict because the reply becomes part of a command that the operator runs, and may
+ * come from a speaker, which is trusted less than a voter.
  */
 const configuredPattern = /^\d{1,3} dev [\w.@-]{1,15}$/;
 

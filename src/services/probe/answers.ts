@@ -13,8 +13,8 @@ import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 
 /**
- * How long another load balancer has to answer. A later answer counts for the next probe, which
- * follows at once.
+ * How long another load balancer has to answer a probe. A slower answer is not lost, because the
+ * next probe follows at once and counts it.
  */
 const WAIT_MS: Millis = 350;
 
@@ -41,7 +41,8 @@ export async function findAnswers(
     return usable.find((link) => (name === null ? isNear(address, link) : link.name === name));
   };
   const probe = async (link: string, group: readonly string[], isIpv6: boolean): Promise<void> => {
-    // MetalLB ignores an IPv6 neighbor solicitation that has no source address.
+    // An IPv6 probe needs this host's link-local address as its source, because MetalLB ignores a
+    // neighbor solicitation that has no source address.
     const source = isIpv6 ? places.linkLocals.get(link) : undefined;
     if (isIpv6 && source === undefined) return;
     try {
@@ -55,7 +56,9 @@ export async function findAnswers(
       for (const [address, macs] of answers) {
         // Sort the MACs, so that the order of the replies does not change which host is reported.
         const sorted = macs.toSorted();
-        // Prefer a member's MAC. A host can answer on several NICs, of which only one may be known.
+        // If several MACs have answered, prefer one that is known to be a member's. A member can
+        // answer on several NICs, and an unknown one of them would make it look like some other
+        // device.
         const mac = sorted.find((it) => places.memberMacs.has(it)) ?? sorted[0];
         outcomes.set(address, mac === undefined ? 'silent' : { mac });
       }

@@ -39,7 +39,10 @@ export interface VipEvidence {
     readonly proxy: string | undefined;
     /** The name of the VIP's state on the holder. */
     readonly state?: string;
-    /** The `rp_filter` settings that drop clients. Undefined if the holder is too old to check. */
+    /**
+     * The holder's `rp_filter` settings that make it drop clients' packets. Undefined if the holder
+     * runs a release that does not check them.
+     */
     readonly reversePath: readonly Omit<ReversePathProblem, 'interface'>[] | undefined;
     readonly returnPath?: Pick<ReturnPathProblem, 'message' | 'hint' | 'isFault'>;
   } | null;
@@ -177,8 +180,8 @@ function holderStep(
   const name = namesOf(state, [holder]);
   if (state.services?.forwarding?.unrouted?.includes(status.address))
     return fail(status.reason, 'see `holdfast bgp status` for why the sessions are down');
-  // A control-plane VIP is reported as not forwarded if any Service on it fails. So this Service
-  // fails only if its own probes go unanswered too.
+  // A control-plane VIP has the state `not-forwarded` if any of the Services on it fails, which may
+  // be a different one. So this step fails only if the probes of this Service go unanswered too.
   const isLeaderAtFault = status.pool === controlPlanePool && status.state === 'not-forwarded';
   if (isLeaderAtFault && !synsTo(holder, results).some(passes))
     return fail(status.reason, 'every voter needs kube-proxy, and a pod of each Local Service');
@@ -194,8 +197,9 @@ function holderStep(
 function arpStep(vip: VipEvidence, { state, findings = [] }: Evidence): StepResult {
   const { status, holder, usesArp, results } = vip;
   if (!usesArp) return skipped('the VIP is routed; see `holdfast bgp`');
-  // Look at the findings first. A reply to a probe does not show that the holder is the only host
-  // that replies.
+  // Look at the findings about address conflicts before the probe results. A successful probe would
+  // hide a conflict, because it shows only that the holder replies, and not that no other host
+  // does.
   const others = findings.filter(
     ({ code, subject, host, message }) =>
       (code === 'service-vip-conflict' && subject === status.address) ||
@@ -307,7 +311,10 @@ function endpointsStep(
   );
 }
 
-/** Whether all pods get their share of the traffic. Null for a healthy VIP that is not spread. */
+/**
+ * The step that checks whether all pods get their share of the traffic. Returns null if there is
+ * nothing to say, because the VIP is healthy and its connections are not spread over several nodes.
+ */
 function nodesStep({ status }: VipEvidence, { state, description }: Evidence): StepResult | null {
   const dead = (state.services?.findings?.deadEndpoints ?? []).filter(({ node }) =>
     description?.readyNodes?.includes(node),
@@ -339,10 +346,11 @@ function nodesStep({ status }: VipEvidence, { state, description }: Evidence): S
 }
 
 /**
- * Null unless a member is in a BGP graceful restart, in which routers keep its routes while its
- * agent is stopped. That agent cannot withdraw a route, so routers still send it clients if its
- * last pod leaves, or if it is drained. The state does not record what the member had announced, so
- * this warns for all VIPs of its pools.
+ * Warns while a member is in a BGP graceful restart, and otherwise returns null. In such a restart,
+ * routers keep the member's routes while its agent is stopped. The stopped agent cannot withdraw a
+ * route, so routers go on sending clients to the member even if its last pod leaves or it is
+ * drained. The cluster's state does not record which VIPs the member had announced, so all VIPs of
+ * its pools get the warning.
  */
 function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResult | null {
   const restarting = (state.services?.forwarding?.unattendedIds ?? []).filter((id) =>

@@ -11,10 +11,10 @@ import type { NodeId } from '../../raft/types.ts';
 import { type ProbedVip, probeOf } from './groups.ts';
 
 /**
- * The comparison must not blame a healthy node by chance. If some pods are broken, each SYN fails
- * at random. With the first SYN and these confirmations, each of two probers sends 13. The chance
- * that a healthy node loses all 26, while another node answers all 13 from one prober, is below
- * 2e-11, whatever the share of broken pods.
+ * These numbers keep a healthy node from being blamed by chance, when broken pods make each SYN
+ * fail at random. Each of two probers sends 13 SYNs through the suspected node: the first one, and
+ * 3 confirmations of 4 each. The chance that a healthy node loses all 26, while another node
+ * answers all 13 from one prober, is below 2e-11, whatever the share of broken pods.
  */
 const CONFIRMATIONS = 3;
 const SYNS_PER_CONFIRMATION = 4;
@@ -41,7 +41,7 @@ export function passes({ outcome }: Result): boolean {
   return outcome === 'answered' || outcome === 'refused';
 }
 
-/** Runs each probe from every prober but its target. */
+/** Has every prober run each probe, except that a member never probes itself. */
 export async function fromAll({ ids, run }: Probers, probes: readonly Probe[]): Promise<Result[]> {
   const batches = ids.map((id) =>
     run(
@@ -68,9 +68,12 @@ export interface Suspect {
 }
 
 /**
+ * Finds the members that did not answer a probe which another member answered.
+ *
  * @param results the results of SYN probes for one VIP
- * @param isPair there are only two members, which probe each other. Set only if the answer cannot
- *   depend on the source address, since the results of different probers are then compared.
+ * @param isPair whether there are only two members, which probe each other. The two results that
+ *   are compared then come from different probers. So set this only if the Service's answer cannot
+ *   depend on the client's address.
  */
 export function suspectsIn(results: readonly Result[], isPair: boolean): Suspect[] {
   const passed = results.filter(passes);
@@ -87,8 +90,8 @@ export function suspectsIn(results: readonly Result[], isPair: boolean): Suspect
 }
 
 /**
- * Repeats the probes. Returns the suspects that never answer, while the member that each is
- * compared with always does.
+ * Repeats the probes to rule out chance. A suspect is returned only if it answers none of them,
+ * while its reference member answers all.
  */
 export async function confirm(
   probers: Probers,

@@ -7,7 +7,10 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import { isOnlyAddress, ONLY_ADDRESS } from '../../base/only-address.ts';
 import type { Link } from '../../vip/ports.ts';
 
-/** While a Service waits for an address, the leader asks about it again within this time. */
+/**
+ * A Service counts as waiting for an address for this long after the leader last asked about the
+ * address. While a Service does wait, the leader asks more often than that.
+ */
 const AWAITED_MS: Millis = 60_000;
 
 export interface ConfiguredDeps {
@@ -18,8 +21,9 @@ export interface ConfiguredDeps {
 export class ConfiguredAddresses {
   readonly #deps: ConfiguredDeps;
   /**
-   * When the leader last asked about each address that this host has, and that Holdfast would
-   * otherwise take over for a Service.
+   * When the leader last asked about each address. Only those addresses are recorded that this host
+   * has on an interface, and that Holdfast would take over for a Service if the host did not have
+   * them.
    */
   readonly #askedAt = new Map<string, Millis>();
 
@@ -28,8 +32,8 @@ export class ConfiguredAddresses {
   }
 
   /**
-   * For each address, where this host has it, in the form of `Answerer.configured`, such as `32 dev
-   * eth0`. The string is empty if this host does not have the address.
+   * Returns, for each address, its prefix length and interface on this host, such as `32 dev eth0`.
+   * The string is empty if this host does not have the address.
    */
   find(addresses: readonly string[], isAdoptable: (address: string) => boolean): string[] {
     const own = this.#read();
@@ -62,7 +66,8 @@ export class ConfiguredAddresses {
 
   #read(): Map<string, string> {
     // Ignore `kube-ipvs0`. In IPVS mode, kube-proxy puts the addresses of all Services on that
-    // interface, and would add one again if the operator removed it.
+    // interface, so they are no leftovers of another load balancer. Telling the operator to remove
+    // one would not help, because kube-proxy would add it again.
     const links = this.#deps.links().filter(({ name }) => name !== 'kube-ipvs0');
     return new Map(
       links.flatMap((link) =>

@@ -25,8 +25,8 @@ const MAX_PORTS = 4;
 const MAX_OTHER_MEMBERS = 3;
 const REPEATS = 4;
 /**
- * ARP probes are repeated less often, because the holder's replies to all probers count against any
- * ARP rate limit on its switch port.
+ * How many times each ARP probe is sent. That is fewer than for SYN probes, because the holder must
+ * reply to every prober, and its switch port may limit the rate of ARP packets.
  */
 const ARP_REPEATS = 2;
 const MAX_TEXT_CHARS = 512;

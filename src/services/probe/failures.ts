@@ -1,7 +1,9 @@
 /**
- * The members that fail the probes of one pool and address family, and how they recover. A SYN can
- * be sent to any member, so that failure ends with the first answer. A failure to answer ARP or NDP
- * can only be tested on a holder, so it ends after a fixed time. Pure.
+ * Records which members fail the probes of one pool and address family, and decides when they have
+ * recovered. There are two kinds of failure. A failure to answer a SYN ends with the first answer,
+ * because SYNs can be sent through any member at any time. A failure to answer ARP or NDP ends
+ * after a fixed time, because only a holder answers those, so a member that has lost its VIPs
+ * cannot be tested again. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { ProbeFailure, ProbeGroup } from '../../cluster/state/probes.ts';
@@ -115,8 +117,9 @@ export class Failures {
   }
 
   /**
-   * Records that a holder does not answer ARP or NDP. This also extends the other members' failures
-   * of that kind, so that VIPs do not circle among members that all fail.
+   * Records that a holder does not answer ARP or NDP. This also restarts the penalty time of every
+   * other member with such a failure. If all members have the fault, the penalties would otherwise
+   * expire one by one, and the VIPs would keep moving among them.
    */
   arpFailed(id: NodeId, address: string, now: Millis): void {
     if (!this.#arp.has(id)) this.#arp.set(id, { addresses: [address], until: 0 });
@@ -127,7 +130,10 @@ export class Failures {
     this.#arp.delete(id);
   }
 
-  /** Drops the failures that have expired, and those that no probe could show to have ended. */
+  /**
+   * Drops the failures that have expired. It also drops those that can no longer be tested, because
+   * no probe could ever end them.
+   */
   prune(
     now: Millis,
     isTestable: (id: NodeId, address: string, isGeneral: boolean) => boolean,

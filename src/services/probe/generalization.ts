@@ -1,20 +1,26 @@
 /**
  * Decides whether a member that fails the probes of some VIPs is taken to fail for all VIPs of
- * their group, which is one pool and address family. Only a sample is probed, so a broken node
- * would otherwise lose its VIPs one by one. But a pod or a NetworkPolicy can drop SYNs on one node,
- * so the failures of one namespace, or tenant, must not move the VIPs of the others. Pure.
+ * their group, which is one pool and address family. Pure.
  *
- * Say the namespaces `shop` and `blog` each have a VIP, and n2 fails for that of `shop`:
+ * Only a sample of the VIPs is probed, so without such a rule a broken node would lose its VIPs
+ * only one by one. But one namespace's pods or NetworkPolicy can also cause SYNs to be dropped on
+ * one node. So the failures of a single namespace, called a tenant here, must not move the VIPs of
+ * other namespaces.
+ *
+ * Say the namespaces `shop` and `blog` each have a VIP, and n2 fails the probes of the VIP of
+ * `shop`:
  * - If n2 answers for `blog`, it loses only the VIP of `shop`.
- * - If it fails for `blog` too, it loses both, and gets no new ones.
- * - If `blog` has not been probed on n2 yet, nothing more happens until it has.
+ * - If n2 fails for `blog` too, it loses both VIPs, and gets no new ones.
+ * - If `blog` has not been probed on n2 yet, n2 loses the VIP of `shop`, and the rest waits for
+ *   that probe.
  */
 import { tenantOf } from '../../cluster/state/probes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 
 /**
  * A member that fails for this many namespaces is taken to fail for all VIPs, even if it answers
- * for others. If the group has only one namespace, the number applies to its VIPs.
+ * for other namespaces. If all VIPs of the group belong to one namespace, this many failed VIPs
+ * have the same effect.
  */
 const MANY_FAILURES = 8;
 /**
@@ -34,9 +40,10 @@ export interface Evidence {
   /** Whether the member has answered for another VIP since it last failed. */
   readonly answersOthers: boolean;
   /**
-   * All pods of each failed VIP are on the member's node, so a NetworkPolicy could explain the
-   * failure. The policy sees the prober's address only in a probe through this node, and may reject
-   * it. The other nodes masquerade the probe first.
+   * Whether a NetworkPolicy could explain the failures, because all pods of each failed VIP are on
+   * the member's node. A probe through this node then reaches the pod with the prober's own
+   * address, which a policy may reject. A probe through another node is masqueraded, and may pass
+   * the same policy.
    */
   readonly mayBePolicy: boolean;
   /**
@@ -53,11 +60,14 @@ export interface Evidence {
 export type Scope = 'failed' | 'all-but-local' | 'all';
 
 /**
- * Suppose that a node has all pods of the VIPs that it fails, and answers for no VIP. It is either
- * broken, or has a NetworkPolicy that excludes the probers. Its `Cluster` VIPs move in both cases,
- * because a needless move costs little. Its `Local` VIPs may have nowhere to go, and under a
- * NetworkPolicy would be reported as failing although their clients are served. So the failure is
- * not extended to them until many VIPs have failed.
+ * Decides which VIPs a member is taken to fail for.
+ *
+ * `all-but-local` is for a node that answers for no VIP, and that has all pods of the VIPs that it
+ * fails. Such a node may be broken, or a NetworkPolicy may only be excluding the probers. Its VIPs
+ * of `Cluster` Services move either way, because a needless move costs little. But a VIP of a
+ * `Local` Service may have no other node to go to. If a policy is the cause, that VIP would be
+ * reported as failing although its clients are served. So the failure is extended to `Local`
+ * Services only once many VIPs have failed.
  */
 export function scopeOf(evidence: Evidence): Scope {
   const { failed, answersOthers, mayBePolicy, hasLocal } = evidence;
@@ -71,8 +81,8 @@ function isGeneral({ all, testable, failed, answersOthers }: Evidence): boolean 
   const isOnlyTenant = tenants.size === 1 && all.every(hasFailedTenant);
   if ((isOnlyTenant ? failed.length : tenants.size) >= MANY_FAILURES) return true;
   if (answersOthers) return false;
-  // For a `Cluster` Service, the other nodes reach the same pods and get answers. So this node is
-  // the likely cause, and not the pods.
+  // If a failed VIP belongs to a `Cluster` Service, probes through the other nodes reach the same
+  // pods, and those probes are answered. So the fault is more likely in this node than in the pods.
   const isNodeLikely = failed.some(({ localMembers }) => localMembers === null);
   return isOnlyTenant || tenants.size > 1 || (isNodeLikely && testable.every(hasFailedTenant));
 }

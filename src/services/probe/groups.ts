@@ -55,7 +55,10 @@ export function groupsOf({
   return groups;
 }
 
-/** A shared pool is not probed, because another cluster may be the one that serves it. */
+/**
+ * Whether the pool's VIPs are probed. A pool that is shared with another cluster never is, because
+ * that cluster may be the one that serves its addresses.
+ */
 export function isProbed({ probe, shared }: PoolSpec): boolean {
   return probe !== false && shared === undefined;
 }
@@ -121,7 +124,10 @@ export function chooseProbers(
     .map(({ id }) => id);
 }
 
-/** Up to `count` items, continuing in each round where the last one ended. */
+/**
+ * Returns up to `count` of the items for this round. Each round continues where the previous one
+ * ended, so that all items get their turn.
+ */
 export function inTurn<T>(items: readonly T[], round: number, count: number): T[] {
   const from = (round * (items.length > count ? count : 1)) % items.length;
   return [...items.slice(from, from + count), ...items.slice(0, Math.min(from, count))].slice(

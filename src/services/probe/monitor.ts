@@ -1,8 +1,8 @@
 /**
  * The leader's side of the Service probe, which sends SYNs for Service VIPs through each node as a
- * client would. This starts the rounds of probes for each pool and IP family, and commits the
- * findings. It is inactive without Service VIPs, and until every member can run probes (state
- * format 9).
+ * client would. This file starts the rounds of probes for each pool and IP family, and commits the
+ * findings. It does nothing while there are no Service VIPs, or while some member is too old to run
+ * probes. Probes came with version 9 of the replicated state's format.
  */
 import { atBeat, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -14,7 +14,10 @@ import { type Group, groupsOf, inTurn } from './groups.ts';
 import { Sampler, type SamplerDeps } from './sampler.ts';
 
 const ROUND_MS: Millis = 1_000;
-/** A group is one pool and IP family. With more groups than this, they take turns. */
+/**
+ * How many groups are probed in one round. A group is the VIPs of one pool and IP family. If there
+ * are more groups, they take turns.
+ */
 const GROUPS_PER_ROUND = 8;
 const MAX_SILENT_VIPS = 256;
 
