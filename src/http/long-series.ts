@@ -1,6 +1,7 @@
 /**
- * Renders the metrics that have series per frontend or VIP. There can be over 100,000 of those, and
- * prom-client would keep them all and render them in one turn of the event loop.
+ * Renders the metrics that have series per frontend or VIP, in short steps. There can be over
+ * 100,000 such series. prom-client is not used for them, because it would keep them all in memory,
+ * and would block the event loop until it had rendered them all.
  */
 import type { Work } from '../base/slices.ts';
 import type { HttpFacts } from './facts.ts';

@@ -20,11 +20,11 @@ export const LOOP_DELAY = {
 } as const;
 
 /**
- * The period of the timer that measures the event loop's delay. At 50 ms the timer costs 0.14 % of
- * a core, and at 10 ms it would cost 0.6 %.
+ * The period of the timer that measures the event loop's delay. It is this long to save CPU time:
+ * at 50 ms the timer costs 0.14 % of a core, and at 10 ms it would cost 0.6 %.
  */
 const LOOP_PROBE_MS = 50;
-/** States in which a backend may be, so that each has a series from the beginning. */
+/** All states of a backend. Each state has a series even before a backend has been in it. */
 const BACKEND_STATES = ['up', 'degraded', 'down', 'draining'] as const;
 
 export const METRICS: readonly Metric[] = [
@@ -399,8 +399,8 @@ export class MetricsPage {
       help: LOOP_DELAY.help,
       registers: [this.#registry],
       collect() {
-        // The histogram holds the time between two ticks of its timer. Even on an idle loop that is
-        // the timer's period, so only the excess is delay.
+        // The histogram holds the time between two ticks of its timer. Even on an idle event loop,
+        // that time is `LOOP_PROBE_MS`, so only the part above that value counts as delay.
         const lateMs = histogram.percentile(99) / 1e6 - LOOP_PROBE_MS;
         this.set(Number.isFinite(lateMs) ? Math.max(0, lateMs) / 1_000 : 0);
         histogram.reset();

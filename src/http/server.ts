@@ -93,7 +93,7 @@ export class HttpServer {
     });
   }
 
-  /** What is wrong with this port, for `status`. */
+  /** The problems with this port's access control, such as unusable files, for `status`. */
   alarms(): readonly Alarm<'http-files-refused'>[] {
     const problem = this.#guard?.problem() ?? null;
     return problem === null ? [] : [alarmFromLine('http-files-refused', problem)];
@@ -198,8 +198,9 @@ export class HttpServer {
   }
 
   /**
-   * The URL of the status page of the member at `address`. It assumes that all members serve HTTP
-   * as this one does, so it is null if this one listens only on loopback.
+   * The URL of the status page of the member at `address`. All members are assumed to have this
+   * host's HTTP settings. So if this host listens only on loopback, the other pages count as
+   * unreachable too, and the result is null.
    */
   #pageAt(address: string): string | null {
     const { host, port, access } = this.#deps;

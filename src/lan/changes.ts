@@ -1,4 +1,7 @@
-/** The next command that brings the replicated state closer to the LAN client's records. Pure. */
+/**
+ * The LAN client process knows the current DHCP leases and port mappings, and the replicated state
+ * has a copy. This computes the next Raft command that brings the copy up to date. Pure.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { type LanState, leaseKey, mappingKey, type SetLan } from '../cluster/state/lan.ts';
 
@@ -12,8 +15,8 @@ export function nextChange(committed: LanState, actual: LanState): SetLan | null
 }
 
 /**
- * Limits each list in a command. The agent handles a whole command without a pause, on the thread
- * that also renews the Raft lease.
+ * The most records in each list of one command. The agent applies a command without a pause, on the
+ * thread that also renews the Raft lease, so a long command would delay that renewal.
  */
 const MAX_RECORDS = 64;
 

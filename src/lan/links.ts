@@ -33,10 +33,13 @@ export function findLink(
 }
 
 /**
- * Chooses the interface selector for an address. An entry for the address in this host's
- * `interfaces` (agent.yaml) always wins. Otherwise the host's `interface` overrides the interface
- * that a VIP names. A pool's interface is overridden only if this host has no interface that
- * matches it.
+ * Chooses the selector of the interface on which to ask for an address. The first of these rules
+ * that applies decides:
+ *
+ * 1. If `interfaces` in this host's agent.yaml has an entry for the address, that entry is used.
+ * 2. For a VIP of the spec, `interface` in agent.yaml overrides the interface that the VIP names.
+ * 3. For a pool's address, `interface` in agent.yaml overrides the pool's interface only if this
+ *   host has no interface that matches the pool's.
  */
 export function selectorOf(
   wanted: { readonly address: string; readonly pool: string; readonly interface: string },

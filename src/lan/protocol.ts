@@ -10,7 +10,7 @@ export interface LanConfig {
    * forwards to. Their leases are not released yet.
    */
   readonly inUse: readonly string[];
-  /** Addresses of members and VIPs. */
+  /** The addresses of members and VIPs, which must not be leased for a Service. */
   readonly reserved: readonly string[];
   readonly memberMacs: readonly string[];
   readonly pools: readonly PoolSpec[];

@@ -1,7 +1,7 @@
 /**
- * A frontend's list of allowed client addresses. The kernel filters by it, but the proxies check it
- * too: after `nft flush ruleset` has removed the kernel's filter, the eBPF program that steers
- * connections to the proxies still works. Pure.
+ * A frontend's list of allowed client addresses. The kernel filters by the list, but the proxies
+ * check it too. `nft flush ruleset` removes the kernel's filter and leaves the eBPF program that
+ * steers connections to the proxies, so without their check every client would be admitted. Pure.
  */
 import { parseSubnet, subnetContains } from '../base/subnet.ts';
 import type { DesiredFrontend } from './ports.ts';

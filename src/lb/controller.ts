@@ -74,12 +74,16 @@ export class LbController {
   /** The views of the frontends in `#firstUsers`, cached until the next change. */
   readonly #views = new Map<DesiredFrontend, FrontendView>();
   /**
-   * While the workers have not reported on the frontends, the view shows this reason and its time.
+   * Why the workers have not reported on the frontends, and (next field) since when. {@link view}
+   * shows both until a report arrives.
    */
   #absence = 'the proxy worker is starting';
   #absentSinceWallMs: number;
   #started = false;
-  /** Until the first {@link set}, the previous agent's kernel paths stay in place. */
+  /**
+   * Whether {@link set} has been called. Until then, the kernel data paths that the previous agent
+   * installed are left in place.
+   */
   #isConfigured = false;
 
   constructor(deps: LbControllerDeps) {
@@ -242,7 +246,10 @@ export class LbController {
     this.#kernelDirector.release(address);
   }
 
-  /** Clears what the kernel remembers of a VIP's clients from before this host claimed it. */
+  /**
+   * Call when this host has claimed a VIP. Clears what the kernel remembers of packets that the
+   * VIP's clients sent here earlier, because that would misdirect their next packets.
+   */
   receiveClients(address: string): void {
     this.#kernel.receive(address);
   }
@@ -262,12 +269,15 @@ export class LbController {
     return ended + (await this.#pool.endIdle(frontend, backend, { ...limit, connections }));
   }
 
-  /** Names the addresses of the cluster's members, for the next {@link set}. */
+  /** Sets the addresses of the cluster's members. They take effect with the next {@link set}. */
   setMembers(addresses: ReadonlySet<string>): void {
     this.#relay.members = addresses;
   }
 
-  /** Names the hosts that have just become unreachable, before a health check can detect it. */
+  /**
+   * Sets the hosts that miss the leader's heartbeats, so that their backends can be avoided before
+   * a health check fails.
+   */
   setAbsent(hosts: AbsentHosts): void {
     this.#relay.absent = hosts;
     this.#membersChanged();
@@ -275,8 +285,8 @@ export class LbController {
   }
 
   /**
-   * Records whether this host hears no other member. While that is so, a backend that does not
-   * respond may not be at fault.
+   * Records whether this host hears no other member. If it hears none, this host's own network may
+   * have failed, so a backend that does not respond is not necessarily at fault.
    */
   setCutOff(isCutOff: boolean): void {
     this.#relay.isCutOff = isCutOff;
@@ -293,7 +303,10 @@ export class LbController {
     else if (this.#started && this.#isConfigured) atOnce(this.#kernelDirector.forward());
   }
 
-  /** This host's rules or routes have changed, which may have removed or broken a data path. */
+  /**
+   * Call when this host's firewall rules or routes have changed, which may have removed or broken a
+   * data path.
+   */
   hostChanged(): void {
     if (!this.#started) return;
     this.#kernel.check();
@@ -343,8 +356,9 @@ export class LbController {
 
   /**
    * Brings the workers and the kernel in line with the desired frontends. The self-tests of the
-   * kernel's data paths start first, because the proxy waits for their results. A frontend changes
-   * its path without a gap: the new one is installed before the old one is removed.
+   * kernel's data paths start first, because their results decide whether a proxy is needed. When a
+   * frontend changes its data path, the new path is installed before the old one is removed, so
+   * that clients are served throughout.
    */
   *#reconcile(): Work {
     const state = this.#state;

@@ -21,7 +21,7 @@ export const MEMBERS_MAX = 8;
 /** Whether a kernel data path may be used, according to its self-test on this host. */
 export interface Trust {
   readonly works: boolean;
-  /** Shown to users after `auto: `. */
+  /** Why the path is trusted or not. `status` shows this after the prefix `auto: `. */
   readonly reason: string;
 }
 
@@ -57,8 +57,9 @@ export function unsupportedDataPath({ dataPath, scheduler }: Asked): string | nu
 }
 
 /**
- * The path that carries `frontend` on this host. A request that cannot be met resolves to `none`
- * with the refusal as its reason, so that a spec written for a newer version does no harm.
+ * Chooses the data path that carries `frontend` on this host. If the spec asks for a path that is
+ * not possible here, the result is `none` with the reason. That way, a spec that was written for a
+ * newer version does no harm.
  */
 export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const { dataPath } = frontend;
@@ -68,8 +69,9 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
   const refusal = unsupportedDataPath(frontend);
   if (refusal !== null) return { dataPath: 'none', reason: refusal };
   const fault = host.nftFault?.() ?? null;
-  // UDP reaches the proxy only through nftables rules. Installing them would fail too, and would
-  // hold up the redirection of the TCP frontends to the proxy.
+  // While nft is broken, a UDP frontend cannot fall back to the proxy, because UDP reaches the
+  // proxy only through nftables rules. The attempt to install those rules would fail, and would
+  // also hold up the TCP frontends on their way to the proxy.
   if (fault !== null && frontend.protocol === 'udp') {
     return { dataPath: 'none', reason: `no data path for UDP works, because ${fault}` };
   }
@@ -128,12 +130,19 @@ export function asksToRelay({ dataPath, protocol }: DesiredFrontend): boolean {
   return protocol === 'tcp' && (dataPath === 'auto' || dataPath === 'relay');
 }
 
-/** What the link self-test has found on a path from this host to a backend, or null. */
+/**
+ * The fault that the link self-test has found in the network between this host and one of the
+ * backends, or null.
+ */
 export function linkProblem(frontend: DesiredFrontend): string | null {
   return unprovenBackends(frontend).find(({ problem }) => problem !== null)?.problem ?? null;
 }
 
-/** Whether the link self-test has yet to pass for enough backends to balance between. */
+/**
+ * Whether the relay must wait for the link self-test of the network between the members. That is so
+ * while the test has found no fault, but has passed for fewer than two backends, and others are
+ * still untested.
+ */
 export function awaitsLinkTest(frontend: DesiredFrontend): boolean {
   const unproven = unprovenBackends(frontend);
   const isUntested = unproven.length > 0 && unproven.every(({ problem }) => problem === null);
@@ -157,8 +166,9 @@ function frontendProblem(frontend: DesiredFrontend): string | null {
   if (protocol !== 'tcp') return `${protocol} is not supported`;
   if (scheduler === 'least-connections') return 'least-connections is not supported';
   if (backends.length < 2) return 'there are fewer than two backends';
-  // In the relay, each member decides whether its own backend takes a connection. A member with a
-  // backup server would keep its last decision while its agent is stopped.
+  // In the relay, each member decides whether its own backend takes a connection. For a backup
+  // server, that depends on the health of the other backends. A member whose agent is stopped could
+  // not follow their health, and would keep an outdated decision.
   if (backends.some(({ backup }) => backup === true)) return 'backup servers are not supported';
   if (backends.length > MEMBERS_MAX) return `there are more than ${MEMBERS_MAX} backends`;
   return outOfReach(frontend);
@@ -192,13 +202,19 @@ export function kernelChoice(
 
 const reachProblems = new WeakMap<DesiredFrontend, string | null>();
 
-/** Cached, because it parses every backend's address and is needed after each health report. */
+/**
+ * Returns the result of `reachProblem` from a cache, because that function parses every backend's
+ * address, and its result is needed after each health report.
+ */
 function outOfReach(frontend: DesiredFrontend): string | null {
   if (!reachProblems.has(frontend)) reachProblems.set(frontend, reachProblem(frontend));
   return reachProblems.get(frontend) ?? null;
 }
 
-/** DNAT cannot change the address family, or target a loopback address. */
+/**
+ * Why no kernel data path can reach the frontend's backends, or null. For example, DNAT cannot
+ * change the address family, or send a packet to a loopback address.
+ */
 function reachProblem({ address, backends, proxyProtocol }: DesiredFrontend): string | null {
   if (proxyProtocol !== undefined) return 'only the proxy can send the PROXY protocol';
   const family = ipFamily(address);

@@ -55,7 +55,10 @@ export interface HttpOptions {
   } | null;
 }
 
-/** `local`: this host's own backend gets every new connection while it is eligible. */
+/**
+ * With `local`, the backend on this host gets every new connection while it is eligible. With
+ * `any`, the scheduler chooses among all backends.
+ */
 export type Preference = 'any' | 'local';
 
 /** How packets reach a backend: with NAT, or without it (IPVS with static backends only). */
@@ -68,7 +71,7 @@ export interface DesiredBackend {
   readonly weight: number;
   /** Gets no new connections; established ones continue. */
   readonly draining: boolean;
-  /** Used only while no other backend is. */
+  /** A backup gets connections only while no ordinary backend can take them. */
   readonly backup?: boolean;
   readonly mode: ForwardMode;
 }
@@ -84,7 +87,10 @@ export type Relayable =
       readonly link: string;
       readonly macs: readonly string[];
       readonly awaited: readonly string[];
-      /** The members to which this host's path has not passed the link self-test. */
+      /**
+       * The members for which the link self-test has not yet shown that the network passes
+       * forwarded packets from this host to them.
+       */
       readonly unproven?: readonly {
         readonly address: string;
         readonly carriesEstablished: boolean;
@@ -144,7 +150,9 @@ export interface BackendView {
   readonly standby?: boolean;
   /** Its host refuses connections to the port. */
   readonly refuses?: boolean;
-  /** It stayed broken while others were healthy: its connections are being reset. */
+  /**
+   * The backend has stayed broken while others were healthy, so its connections are being reset.
+   */
   readonly resetting?: boolean;
   /** Open connections through this host's data path. */
   readonly connections: number;
@@ -251,7 +259,10 @@ export interface ForwardPlan {
   readonly retries?: boolean;
   /** For the kind `relay`. */
   readonly relay?: RelayPlan;
-  /** Enforced by the {@link SourceFilter}, and by the relay, which runs before it. */
+  /**
+   * The only clients to serve. The {@link SourceFilter} enforces the list. The relay checks it too,
+   * because the relay handles packets before that filter sees them.
+   */
   readonly allowedSources?: readonly string[];
 }
 
@@ -275,8 +286,9 @@ export interface RelayMember extends ForwardBackend {
   /** May have established connections. */
   readonly alive: boolean;
   /**
-   * The relay passes a packet from member to member until one has its connection. This member might
-   * not pass it on or back, so it is tried last, where it delays no other member.
+   * The relay passes a packet from member to member until one has its connection. This flag marks a
+   * member that might swallow the packet instead of passing it on. Such a member is tried last, so
+   * that it cannot keep a packet from the others.
    */
   readonly isLast?: boolean;
   /** Has left the cluster or changed address, but keeps its established connections. */
@@ -321,7 +333,10 @@ export interface IdleLimit {
   readonly silentMs: number;
 }
 
-/** Forwards VIP traffic in the kernel; declarative and idempotent. Acts only where the VIP is. */
+/**
+ * Forwards VIP traffic in the kernel. Callers state the desired plans, and may repeat a call
+ * without harm. The plans take effect only on the host that has the VIP.
+ */
 export interface Forwarder {
   readonly kind: 'relay' | 'nftables' | 'ipvs';
   /** Why this host does not support the path, or null. */
@@ -359,11 +374,17 @@ export interface Forwarder {
    * @param mayLagMs how late closed connections may be reported, if that is cheaper
    */
   counts(mayLagMs?: Millis): Promise<readonly ForwardCount[]>;
-  /** How many refusals each frontend has retried, if any. Restarts like {@link counts}. */
+  /**
+   * For each frontend that has had any, the number of refused connections that the kernel has
+   * retried. A number restarts at 0 if the kernel's counter is recreated.
+   */
   retried?(): Promise<Readonly<Record<string, number>>>;
   /** Removes everything that Holdfast installed, and nothing else. */
   clear(): Promise<void>;
-  /** Another member's agent is unreachable. Returns whether {@link set} must be called again. */
+  /**
+   * Call when the agent of the member at `address` has become unreachable. Returns whether {@link
+   * set} must be called again.
+   */
   agentLost?(address: string): boolean;
   /**
    * Called at agent shutdown instead of `clear`. Removes only the parts that need a running agent.
@@ -449,9 +470,10 @@ export interface SelfTest<Other = never> {
     backends: readonly { readonly address: string; readonly port: number }[],
   ): Promise<string | null>;
   /**
-   * Why the kernel path would admit clients that this host blocks: the input firewall restricts
-   * `port`, but does not see forwarded packets. Null if it accepts arbitrary clients. Never
-   * rejects.
+   * Checks whether the kernel path would bypass this host's firewall. The input firewall does not
+   * see forwarded packets, so if it restricts `port`, the path would admit clients that it blocks.
+   * Resolves with a description of that, or with null if the firewall accepts arbitrary clients.
+   * Never rejects.
    */
   keepsOut?(vip: string, port: number): Promise<string | null>;
   /** Describes an input rule that DNAT from `vip` to `backend` bypasses, or null. Never rejects. */

@@ -31,8 +31,8 @@ const REASSERT_MS: Millis = 5_000;
 export class Reconciler<T> {
   readonly #deps: ReconcilerDeps<T>;
   /**
-   * Null until the first `want`, which is applied even if empty, to remove what a previous agent
-   * left.
+   * The desired state, or null until `want` is first called. That first state is applied even if it
+   * is empty, so that whatever a previous agent left in the kernel is removed.
    */
   #wanted: readonly T[] | null = null;
   #running: Promise<void> | null = null;

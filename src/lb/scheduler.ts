@@ -1,7 +1,8 @@
 /**
- * Selects the backend for the next connection. A picker is an immutable snapshot of the candidates
- * and the rotation's position; each choice returns the next picker. The position is a name in
- * alphabetical order, not an index, so it survives any change of the candidates.
+ * Selects the backend for the next connection. A picker is an immutable value that holds the
+ * candidate backends and the position in their rotation; each choice returns the next picker. The
+ * rotation is alphabetical, and its position is the name of the last choice. Unlike an index, that
+ * name stays meaningful when candidates are added or removed.
  */
 import { assert, unreachable } from '../base/assert.ts';
 import type { Scheduler } from './ports.ts';
@@ -9,7 +10,7 @@ import type { Scheduler } from './ports.ts';
 export interface Candidate {
   /** Unique among the candidates. */
   readonly name: string;
-  /** Above 0; counts for `weighted`, `least-connections` and `source-hash`. */
+  /** Is above 0. Only the schedulers `weighted`, `least-connections` and `source-hash` use it. */
   readonly weight: number;
   /** Candidates that are not preferred are chosen only when no preferred one is left. */
   readonly preferred: boolean;
@@ -21,7 +22,7 @@ export interface Picker {
   readonly candidates: readonly Candidate[];
   /** Name of the last choice. */
   readonly last: string;
-  /** Smooth weighted round-robin: each candidate's current weight. */
+  /** Each candidate's current credit in the `weighted` scheduler (see `pickWeighted`). */
   readonly owed: ReadonlyMap<string, number>;
 }
 

@@ -22,7 +22,10 @@ export class LbState {
     return this.#frontends;
   }
 
-  /** Returns whether anything changed. Unchanged frontends keep their identity, for caches. */
+  /**
+   * Sets the frontends, and returns whether anything changed. An unchanged frontend stays the same
+   * object, so that caches which are keyed by that object stay valid.
+   */
   setFrontends(desired: readonly DesiredFrontend[]): boolean {
     const current = this.#frontends;
     const before = new Map(current.map((each) => [each.name, each]));

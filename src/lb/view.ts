@@ -103,8 +103,8 @@ function whyUnserved(state: FrontendState): string | null {
   if (isKernel(dataPath) && plan?.backends.length === 0) return REFUSED;
   // Without a worker, a kernel path continues with the last health results.
   if (report === undefined) return absence;
-  // For the proxy, look at the backends rather than at whether it listens yet: the previous kernel
-  // path serves until the proxy has taken over.
+  // The proxy counts as serving if a backend is, even while it does not listen yet. Until it does,
+  // the frontend's previous kernel path serves the clients.
   return isKernel(dataPath) || report.backends.some(isServing) ? null : REFUSED;
 }
 

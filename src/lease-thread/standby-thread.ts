@@ -29,7 +29,10 @@ import type { StandbyReport, StandbyStart, ToStandby } from './protocol.ts';
  * large configuration is as much work as applying it.
  */
 const LINGER_MS: Millis = 60_000;
-/** How long a large spec waits for the threads to start and connect. */
+/**
+ * Before a large spec is applied, the voters' standby threads get this long to start and connect to
+ * each other.
+ */
 const CONNECT_LIMIT_MS: Millis = 3_000;
 const STOP_LIMIT_MS: Millis = 5_000;
 
@@ -167,7 +170,7 @@ export class StandbyThread {
     if (this.#isLarge !== wasLarge) this.#linger();
   }
 
-  /** Runs the thread for at least {@link LINGER_MS} from now. */
+  /** Keeps the thread running for at least {@link LINGER_MS} from now. */
   #linger(): void {
     const { clock } = this.#deps;
     this.#lingersUntil = clock.now() + LINGER_MS;
@@ -200,8 +203,8 @@ export class StandbyThread {
     running.connected = connected;
     const { state, selfId } = this.#deps.node.view();
     const needed = Math.floor(state.members.filter(votes).length / 2);
-    // Voters of older versions have no standby thread. If too few are upgraded to form a quorum,
-    // wait only for those that are.
+    // Voters of older versions have no standby thread. If too few voters have been upgraded to form
+    // a quorum, this thread counts as connected once it has reached all upgraded ones.
     const possible = standbyPeers(state.members, selfId).length;
     if (connected >= Math.min(needed, possible)) running.hasQuorum.resolve();
   }

@@ -1,7 +1,8 @@
 /**
  * One exchange of the link self-test, in which the members send each other test packets to learn
- * whether the network passes forwarded traffic. The leader directs it. Each step starts when all
- * members have finished the previous one, so a slow host delays the result and cannot change it.
+ * whether the network passes forwarded traffic. The leader directs the exchange, and starts each
+ * step only when all members have finished the previous one. So a slow host only delays the result,
+ * and is not mistaken for a network that drops packets.
  */
 import {
   type LinkTestReply,

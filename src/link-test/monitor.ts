@@ -96,7 +96,10 @@ export class PathMonitor {
     }
   }
 
-  /** @param isForChange whether the timer is short, so that further changes can wait for it */
+  /**
+   * @param isForChange whether this check is soon enough to cover further changes of the cluster's
+   *   state, so that those need not schedule another one
+   */
   #checkAfter(delayMs: Millis, isForChange: boolean): void {
     this.#timer?.cancel();
     this.#isCheckScheduled = isForChange;
@@ -154,9 +157,9 @@ export class PathMonitor {
         state.members.map(({ id }) => id),
       );
       const isOver = round.isSettled || count === MAX_EXCHANGES;
-      // Before any result is recorded, all paths count as open, and an upgraded cluster may be
-      // using them. The first record closes the untested ones, so it waits for the end of the
-      // round.
+      // While the state has no results at all, members may forward to each other without a test,
+      // and a cluster that was just upgraded may be doing so. The first commit stops that on every
+      // path that is still untested. So the first commit waits until the round has ended.
       if (isOver || state.paths !== undefined) await this.#commit(this.#seen.state, round.paths);
       if (isOver) return round.paths.every(hasPassed);
       await sleep(clock, CONFIRM_AFTER_MS);

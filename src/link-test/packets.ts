@@ -78,8 +78,9 @@ export function frameOf(kind: PacketKind, pair: Pair, ownAddress?: string): Buff
 }
 
 /**
- * The SYN from one host to another. Each such path has its own even source port, because one
- * firewall may see several paths. The next odd port is for `midstream`.
+ * The SYN from one host to another. Each ordered pair of hosts has its own even source port, so
+ * that a firewall which sees several of the test connections can tell them apart. The next odd port
+ * is for the `midstream` packet.
  */
 function synOf({ token, family, link, linkAt }: Pair, fromAt: number, toAt: number): Segment {
   const sender = linkAt * MAX_LINK_HOSTS + fromAt;

@@ -1,8 +1,10 @@
 /**
  * Decides which results of the link self-test replace the recorded ones. Pure.
  *
- * Lost packets can imitate any fault, so a result that differs from the record counts only when
- * several exchanges in a row agree on it. A round ends when no path waits for that.
+ * In one exchange, the members send each other test packets, which gives a result for each path
+ * from one member to another. Lost packets can imitate any fault, so a result that differs from the
+ * record counts only when several exchanges in a row agree on it. A round is a series of exchanges
+ * that ends when no result needs further confirmation.
  */
 import {
   type LinkPaths,
@@ -58,8 +60,9 @@ export class Round {
         if (result === 'untested' || this.#decided.has(path)) return recorded;
         const streak = streaks.get(path);
         const length = streak?.result === result ? streak.length + 1 : 1;
-        // A pass on a path that was untested or `silent` counts at once. The link has then just
-        // come up, which is no sign of a filter that drops packets only some of the time.
+        // A pass needs no confirmation if the path was untested, or `silent` (no packet arrived).
+        // Its link has then just come up. Only after another fault could a single pass be due to a
+        // filter that drops packets some of the time.
         const isUp = result === 'passed' && (recorded === 'untested' || recorded === 'silent');
         if (result === recorded || isUp || length >= CONFIRMATIONS) {
           this.#decided.add(path);

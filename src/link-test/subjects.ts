@@ -42,7 +42,7 @@ function poolVips(state: ClusterState): readonly Subject[] {
   const pools = new Map(state.spec.pools?.map((pool) => [pool.name, pool]));
   const isForwarded = ({ pool: name, spread, isMovable, services }: Allocation): boolean => {
     const pool = pools.get(name);
-    // The members of a routed pool need not share a link.
+    // A routed pool is not tested, because its members may be on different links.
     if (pool === undefined || pool.announce !== undefined) return false;
     if (spread !== undefined || isMovable) return true;
     const hasTcp = services.some(({ ports }) => ports.some(({ protocol }) => protocol === 'tcp'));

@@ -29,13 +29,14 @@ const SESSION_MS: Millis = 20_000;
  */
 const IDLE_MS: Millis = 120_000;
 /**
- * The leader's request for the report may overtake test packets, for example if they are queued on
- * their link. While packets are missing, the report waits for each of these pauses in turn.
+ * The leader may ask which test packets have arrived while some are still on their way, for example
+ * in a queue on their link. So while packets are missing, the member waits for each of these pauses
+ * in turn before it answers.
  */
 const LATE_PAUSES_MS: readonly Millis[] = [30, 120, 350];
 /**
- * Each packet is sent this often. That makes its loss rare enough for a few repeated exchanges to
- * rule loss out.
+ * Each test packet is sent this many times. It is then so rare for all copies to be lost by chance
+ * that a few exchanges which agree on a fault can be believed.
  */
 const COPIES = 2;
 /** Bounds the work that a flood of packets can cause. */
@@ -117,8 +118,8 @@ export class Tester implements LinkTestOperations {
 
   /**
    * Refuses a request that names a host which this member does not know, as when its state lags
-   * behind the leader's. The member thereby drops out of the exchange. If it only skipped that
-   * host, its silence would count against the network.
+   * behind the leader's. The refusal takes this member out of the exchange. If it took part and
+   * sent nothing to the unknown host, the missing packets would look like a fault of the network.
    */
   #checkHosts(links: readonly TestedLink[]): void {
     const macs = new Map(this.#deps.members().map(({ id, macs }) => [id, macs]));

@@ -33,7 +33,10 @@ import { removeResponder } from './responder/responder.ts';
 import { soleRecord } from './responder/sole-record.ts';
 
 export interface SweepOptions {
-  /** Keeps the fences, because they alone block a VIP that another program has configured here. */
+  /**
+   * Keeps the fences. Set this if another program has configured a VIP on this host, because only
+   * the fences then keep this host from answering for that VIP.
+   */
   readonly fencesStay?: boolean;
   /**
    * Service VIPs that no other member can hold. If there are any, the responder, which answers ARP
@@ -50,7 +53,8 @@ export function sweep({ fencesStay = false, kept = [] }: SweepOptions = {}): str
     ...sweepAddresses(socket),
     ...(kept.length > 0 ? limitEgress(kept) : removeResponder()),
     ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
-    // The static rule against ARP requests on other links counts as a fence.
+    // The table of the `arp` family blocks ARP requests for VIPs on other links. That makes it part
+    // of the fence, so it stays if the fences do.
     ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
     ...removeForwarding(),
     ...removeAvoidance(),
@@ -74,7 +78,7 @@ export interface Swept {
 
 /**
  * Cleans up after each agent exit. If another program has configured a VIP on this host, the fences
- * stay, because nothing else blocks it.
+ * stay, because without them this host would answer for that VIP alongside its holder.
  */
 export function sweepAfterAgent(dataDir: string): Swept {
   loadProgramIds(dataDir);
@@ -86,9 +90,9 @@ export function sweepAfterAgent(dataDir: string): Swept {
 }
 
 /**
- * Runs when an agent starts. Removes what a killed agent has left, and the starting one might never
- * replace. If nft does not work, that includes the load balancer's tables, which would otherwise
- * divert clients from the proxy that the new agent falls back to.
+ * Runs when an agent starts. Removes leftovers of a killed agent that the new agent might never
+ * replace. If the `nft` program does not work, it also removes the load balancer's tables: the new
+ * agent then falls back to the proxy, and the old tables would divert clients from that proxy.
  */
 export function sweepBeforeAgent(): void {
   removeAvoidance();
@@ -137,7 +141,8 @@ export function sweepHost(places: {
  */
 function sweepRelay(): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
-  // The program goes last, because it blocks clients that mistake this host for the holder.
+  // The relay's eBPF program is removed after its tables, because until then it must block the
+  // clients that mistake this host for the holder.
   return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
 }
 
@@ -159,8 +164,9 @@ function sweepUnmanaged(addresses: readonly string[]): string[] {
 }
 
 /**
- * Removes what {@link sweep} keeps because removing it briefly disrupts traffic. An empty clsact
- * qdisc has no owner, so those of other programs are removed too.
+ * Removes the objects that {@link sweep} leaves in place because their removal briefly disrupts
+ * traffic. These include empty clsact qdiscs. A qdisc does not show who created it, so the empty
+ * ones of other programs are removed too.
  */
 export function sweepIdle(): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);

@@ -15,8 +15,8 @@ export interface ChosenSteering {
   readonly listeners: Fd | null;
   readonly reason: string;
   /**
-   * What is missing, because the host does not support eBPF steering or another program has
-   * detached it; otherwise null.
+   * Describes the problem if eBPF steering is missing, because the host does not support it or
+   * another program has detached it. Returns null while it works.
    */
   readonly gap: () => Gap | null;
 }

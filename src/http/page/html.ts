@@ -9,7 +9,8 @@ export class Html {
 
   constructor(template: TemplateStringsArray, values: readonly Value[]) {
     const written = template.map((part, at) => {
-      // Line breaks only format the source. Significant spaces must be within a line.
+      // A template's line breaks, and the indentation after them, are removed. So a space that must
+      // appear on the page has to be written within a line.
       return part.replace(/\n\s*/g, '') + (at < values.length ? writtenOut(values[at]) : '');
     });
     this.#markup = written.join('');
@@ -23,7 +24,10 @@ export class Html {
 /** A value to interpolate. Null and undefined render as nothing. */
 export type Value = Html | string | number | null | undefined | readonly Value[];
 
-/** Attribute values must be in double quotes. */
+/**
+ * The tag for HTML templates. A value that is interpolated into an attribute must stand between
+ * double quotes.
+ */
 export function html(template: TemplateStringsArray, ...values: readonly Value[]): Html {
   return new Html(template, values);
 }

@@ -1,6 +1,6 @@
 /**
- * Streams page updates to all viewers. One poll serves all of them, and polling stops when there
- * are none.
+ * Streams updates of the status page to the browsers that show it, the viewers. The status is
+ * polled once for all viewers, and is not polled while there are none.
  */
 import type { ServerResponse } from 'node:http';
 import { InvariantViolation } from '../../base/assert.ts';
@@ -9,19 +9,25 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 
 /**
- * Each viewer keeps a connection open. Viewers may use half of the HTTP port's connection limit, so
- * that health probes can still connect. A further viewer displaces the oldest one, which may have
- * left the network, and which reconnects if it has not.
+ * Each viewer keeps a connection open. Viewers may use only half of the HTTP port's connection
+ * limit, so that health probes can still connect. At this limit, a new viewer displaces the oldest
+ * one. The oldest may have left the network long ago; if it is still there, it reconnects.
  */
 const MAX_VIEWERS = 32;
-/** Delays the update after a change, so that it does not compete with a VIP takeover. */
+/**
+ * After a change, the page's update waits this long. The change may be that this host is taking
+ * over a VIP, and rendering must not take CPU time from that.
+ */
 const CHANGED_MS: Millis = 100;
 /**
  * A new viewer is told to expect its first update within this time. The first poll takes no longer,
  * even if the leader does not respond.
  */
 const FIRST_MS: Millis = 2_000;
-/** A viewer that stops reading gets no updates until it resumes, and then only the latest. */
+/**
+ * A viewer with more unsent data than this has stopped reading, and is skipped. When it reads
+ * again, it gets the latest page and none of the updates in between.
+ */
 const MAX_UNSENT_BYTES = 256 * 1024;
 
 export interface PageSnapshot {
@@ -54,7 +60,7 @@ export class Live {
 
   /** Adds a viewer. Its response stays open, and all updates are written to it. */
   join(response: ServerResponse): void {
-    // A response that is already closed emits no further close event.
+    // A response that is already closed emits no close event, so its viewer would never be removed.
     if (response.destroyed) return;
     const [oldest] = this.#viewers.keys();
     if (oldest !== undefined && this.#viewers.size >= MAX_VIEWERS) {

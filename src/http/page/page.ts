@@ -18,7 +18,7 @@ export interface PageSource {
   readonly clock: Clock;
   /** The id of this member. */
   readonly selfId: string;
-  /** The cluster status according to the given member, local or remote. */
+  /** Asks the member with this id, which may be this member, for its view of the cluster. */
   readonly statusOf: (id: string) => Promise<StatusDocument>;
   /** Subscribes to possible leader changes; returns a function that unsubscribes. */
   readonly onNews: (listener: () => void) => () => void;
@@ -28,12 +28,12 @@ export interface StatusPageDeps extends PageSource, Pick<Shown, 'pageAt'> {
   readonly log: Logger;
 }
 
-/** If the leader takes longer, the page uses this member's own view. */
+/** How long the page waits for the leader's status before it shows this member's own view. */
 const LEADER_WITHIN_MS: Millis = 1_000;
 const REST_MS: Millis = 1_000;
 /**
- * With many backends, the pause between two updates grows by this much per backend. Collecting and
- * rendering them takes CPU time from the process that holds the lease.
+ * With many backends, the pause between two updates grows by this much per backend. Each update
+ * takes CPU time from the process that must renew the lease, so large pages are updated less often.
  */
 const REST_PER_BACKEND_MS: Millis = 2;
 

@@ -18,8 +18,9 @@ interface Totals {
   /** The member that the counters came from. */
   readonly by: string | null;
   /**
-   * The backends' names and connection totals, by frontend. Arrays suffice, because only the few
-   * backends that the page shows are ever looked up.
+   * The backends' names and connection totals, by frontend. They are kept in arrays instead of
+   * maps. Searching an array is slower, but only the few backends that the page shows are looked
+   * up.
    */
   readonly of: ReadonlyMap<string, { readonly names: string[]; readonly totals: number[] }>;
 }
@@ -29,8 +30,8 @@ export type RateOf = (frontend: string, backend: string) => number | null;
 
 export class Rates {
   /**
-   * Rates are measured against the totals in `#base`, which are one to two `OVER_MS` old. The
-   * totals in `#next` replace them once they are `OVER_MS` old themselves.
+   * Two earlier readings of the counters. Rates are measured against `#base`, the older one. When
+   * `#next` is `OVER_MS` old, it becomes the base, so the base is one to two `OVER_MS` old.
    */
   #base: Totals | null = null;
   #next: Totals | null = null;

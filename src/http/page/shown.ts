@@ -5,10 +5,11 @@ import type { RateOf } from './rates.ts';
 export interface Shown {
   readonly document: StatusDocument;
   readonly rateOf: RateOf;
-  /** For ages, ms since 1970. */
+  /** The current time in ms since 1970, from which the page computes how long ago things were. */
   readonly wallNowMs: number;
   /**
-   * The URL of the page of the member at this `host:port`; null if it is not remotely accessible.
+   * Returns the URL of the status page of the member at this `host:port`, or null if that page
+   * cannot be opened from another host.
    */
   readonly pageAt: (address: string) => string | null;
 }

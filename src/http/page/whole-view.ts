@@ -22,7 +22,8 @@ export function wholeView(here: StatusDocument, leader: StatusDocument | null): 
     members,
     vips,
     ...leaderServices(here, leader),
-    // With `relay`, this member has already collected the counts of all members.
+    // With the `relay` data path, each member counts its own connections. `here` already has the
+    // counts of all members, so they replace those in the leader's view.
     frontends: countedAs(frontends, here),
     ...judge([...findingsIn(leader), ...findingsIn(here)], here.self.name),
     transitions: longer(here.transitions, leader.transitions),

@@ -30,11 +30,11 @@ export interface LanDeps {
 
 export class Lan {
   readonly #deps: LanDeps;
-  /** The term in which this member leads; null if it does not. */
+  /** The Raft term in which this member is the leader; null while it is not the leader. */
   #term: number | null = null;
   #requests: LanRequests | null = null;
   #supervisor: Supervisor<ToLanClient, FromLanClient> | null = null;
-  /** The state from which the process's configuration was derived. */
+  /** The cluster state from which the configuration last sent to the LAN client was derived. */
   #sent: ClusterState | null = null;
   #failure: string | null = null;
   #unsubscribe: (() => void) | null = null;
@@ -120,9 +120,9 @@ export class Lan {
   }
 
   /**
-   * Handles a message from the LAN client process. A new configuration is sent only in reply to
-   * such a message, so that frequent changes of the cluster's state cost this thread no additional
-   * work.
+   * Handles a message from the LAN client process. That process is sent a new configuration only in
+   * reply to one of its messages. So however often the cluster's state changes, the agent computes
+   * configurations no more often than those messages arrive.
    */
   async #receive(child: Child<ToLanClient>, message: FromLanClient): Promise<void> {
     if (message.kind === 'change') await this.#commit(message.change);

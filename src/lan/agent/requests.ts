@@ -5,8 +5,9 @@ import { isServiceVip, noServices } from '../../cluster/state/services.ts';
 import { type ClusterState, clusterSupports } from '../../cluster/state/state.ts';
 
 /**
- * @param ofServices what the Services need; null until this leader's Service controller has seen
- *   all Services. Until then, the committed leases and mappings stay wanted.
+ * Returns the DHCP leases and port mappings that the spec's VIPs and the Services need.
+ * @param ofServices what the Services need, or null while this leader's Service controller has not
+ *   seen all Services yet. With null, the Services keep the leases and mappings in `state`.
  */
 export function wantedBy(state: ClusterState, ofServices: LanRequests | null): LanRequests {
   const { spec, kubernetes, services, lan = noLan } = state;

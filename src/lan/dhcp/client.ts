@@ -9,7 +9,10 @@ import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import { ipv4Subnets } from '../links.ts';
 import { decodeReply, encodeRequest, type Reply, type Request } from './frames.ts';
 
-/** The wait after each transmission. A server may ping an address for 3 s before it offers it. */
+/**
+ * How long to wait for a reply after each transmission of a request. The waits are long because a
+ * server may ping an address for 3 s before it offers that address.
+ */
 const waitsMs: readonly Millis[] = [2_000, 4_000, 4_000];
 const REBIND_WAIT_MS: Millis = 250;
 const POLL_MS: Millis = 25;
@@ -56,9 +59,9 @@ export class DhcpClient {
   }
 
   /**
-   * Resolves with the first usable offer.
+   * Broadcasts a DHCPDISCOVER, and resolves with the first usable offer.
    *
-   * @param refusal why an address is unusable, or null
+   * @param refusal returns why an offered address cannot be used, or null if it can
    */
   discover(address: string, refusal: (address: string) => string | null): Promise<Reply> {
     return this.#exchange(roundsOf(this.#message('discover', { address, server: '' })), (reply) => {
@@ -68,7 +71,7 @@ export class DhcpClient {
     });
   }
 
-  /** Resolves with an ACK or a NAK. */
+  /** Requests the offered address, and resolves with the server's ACK or NAK. */
   accept(offer: Binding): Promise<Reply> {
     return this.#exchange(roundsOf(this.#message('request', offer)), (reply) =>
       answerProblem(reply, offer),
@@ -77,12 +80,15 @@ export class DhcpClient {
 
   /**
    * Extends the lease with a REBINDING request (RFC 2131, 4.4.5), and resolves with an ACK or a
-   * NAK. A server that has lost the lease restores it from that request.
+   * NAK. A server that has forgotten the lease restores it from that request.
    *
-   * The server may send its ACK to the leased address, which another member may hold. So each
-   * retransmission adds an INIT-REBOOT request, whose reply is a broadcast. An authoritative server
-   * that has lost the lease and missed the REBINDING request refuses the INIT-REBOOT request. So
-   * the first NAK for an INIT-REBOOT request is ignored.
+   * The server may send its ACK to the leased address. If another member holds that address, this
+   * host never sees the ACK. So each retransmission also sends an INIT-REBOOT request, which the
+   * server answers by broadcast.
+   *
+   * The first NAK for an INIT-REBOOT request is ignored. It may come from an authoritative server
+   * that has forgotten the lease and missed the REBINDING request, and that will restore the lease
+   * when the next REBINDING request arrives.
    */
   renew(lease: Binding): Promise<Reply> {
     const rebind = this.#message('rebind', { address: lease.address, server: '' });
@@ -96,7 +102,10 @@ export class DhcpClient {
     });
   }
 
-  /** The MAC of a host that uses the address, this host included, or null. */
+  /**
+   * Returns the MAC of a host that uses the address, which may be this host. Returns null if the
+   * address is unused.
+   */
   async userOf(address: string, ignoredMacs: readonly string[] = []): Promise<string | null> {
     const { name, mac, addresses } = this.#link;
     const counts = (user: string): boolean => !ignoredMacs.includes(user);

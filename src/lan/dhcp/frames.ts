@@ -1,9 +1,9 @@
 /**
  * Encodes and decodes DHCP messages (RFC 2131, RFC 2132) as Ethernet frames. Pure.
  *
- * Every request is a broadcast and asks for a broadcast reply, because the leader keeps leases for
- * addresses that other members hold. As a result, no server can make the leader send to another
- * destination.
+ * The leader keeps leases for addresses that other members hold, so a reply to the leased address
+ * would not reach it. Every request therefore asks for a broadcast reply. Requests are broadcasts
+ * too, so nothing in a server's reply can make the leader send to some other destination.
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
 import { serverText } from '../server-text.ts';
@@ -43,7 +43,7 @@ const OPTIONS_OFFSET = 240;
 const Overload = { file: 1, sname: 2 } as const;
 const MAGIC_COOKIE = 0x63825363;
 const BROADCAST_FLAG = 0x8000;
-/** Relay agents may drop shorter messages (RFC 1542, 2.1). */
+/** Messages are padded to this size, because relay agents may drop shorter ones (RFC 1542, 2.1). */
 const MIN_MESSAGE_BYTES = 300;
 const [ethernetBytes, ipBytes, udpBytes] = [14, 20, 8];
 
@@ -76,7 +76,7 @@ function macBytes(mac: string): Buffer {
 export function encodeRequest(request: Request, sourceMac: string, seconds = 0): Buffer {
   const identity = identityOf(request.clientId);
   const address = parseIp(request.address);
-  // RFC 2131, tables 4 and 5.
+  // Which fields and options each type of message has is given in RFC 2131, tables 4 and 5.
   const hasCiaddr = request.type === 'release' || request.type === 'rebind';
   const expectsReply = request.type !== 'release' && request.type !== 'decline';
   const option = (code: number, value: Uint8Array | null): number[] =>
@@ -97,7 +97,8 @@ export function encodeRequest(request: Request, sourceMac: string, seconds = 0):
     Option.end,
   ];
   const message = Buffer.alloc(Math.max(MIN_MESSAGE_BYTES, OPTIONS_OFFSET + options.length));
-  // BOOTREQUEST, Ethernet, the length of a MAC.
+  // The first three fields: the operation BOOTREQUEST, the hardware type Ethernet, and the length
+  // of a MAC.
   message.set([1, 1, 6]);
   message.writeUInt32BE(request.xid, Field.xid);
   message.writeUInt16BE(seconds, Field.secs);
@@ -135,7 +136,8 @@ export function decodeReply(frame: Buffer, request: Request): Reply | null {
   if (!isOurs) return null;
   const options = optionsOf(message);
   const type = replyTypes[options.get(Option.messageType)?.[0] ?? 0];
-  // Some servers repeat an option instead of splitting it. The first copy then counts.
+  // Reads an option of four bytes. Some servers send an option twice, and `optionsOf` joins the
+  // copies as if they were parts of one value. So only the first four bytes are used.
   const fourBytes = (code: number): Buffer | undefined => {
     const value = options.get(code);
     return value !== undefined && value.length >= 4 ? value.subarray(0, 4) : undefined;

@@ -18,8 +18,9 @@ const MIN_INTERVAL_MS: Millis = 2_000;
 const MAX_RETRY_MS: Millis = 30_000;
 const MAX_RENEWAL_MS: Millis = 24 * 3_600_000;
 /**
- * A lease that is inherited from the previous leader stays valid for at least this long. The new
- * leader's wall clock may be ahead, so it needs time to ask the server before it expires the lease.
+ * A DHCP lease that is inherited from the previous leader stays valid for at least this long. If
+ * the new leader's wall clock is ahead, a valid lease can look expired. This time lets the new
+ * leader renew such a lease instead of giving it up.
  */
 const TAKEOVER_MS: Millis = 5_000;
 /**
@@ -66,7 +67,7 @@ export class Leases {
     for (const lease of deps.config().committed.leases) this.#add(lease);
   }
 
-  /** What the replicated state should contain. */
+  /** The current leases, which the agent copies into the replicated state. */
   records(): DhcpLease[] {
     return [...this.#entries.values()].map(({ lease }) => lease);
   }
@@ -75,7 +76,7 @@ export class Leases {
     return this.#entries.size + this.#releasing.size === 0;
   }
 
-  /** Starts whatever is due. */
+  /** Starts the releases, requests and renewals that are due. */
   step(): void {
     this.#release();
     this.#followRequests();
@@ -106,14 +107,15 @@ export class Leases {
     for (const [clientId, entry] of this.#entries) {
       const { lease } = entry;
       const request = requests.get(clientId);
-      // A Service can never use an address that has since become a VIP of the spec.
+      // A pool's lease must be given up if its address has since become reserved, for example as a
+      // VIP of the spec, because no Service can use that address any more.
       const isDisplaced = lease.pool !== '' && lease.isBound && reserved.includes(lease.address);
       const fits = request?.isFixed === false || request?.address === lease.address;
       if (request?.pool === lease.pool && fits && !isDisplaced) {
         const { hostname: former, ...rest } = lease;
         const { hostname } = request;
         entry.lease = { ...rest, interface: request.interface, ...(hostname && { hostname }) };
-        // The server learns a new name from the next renewal.
+        // The DHCP server learns a changed host name only from a renewal, so renew soon.
         if (hostname !== former && lease.isBound)
           entry.dueAt = Math.min(entry.dueAt, this.#deps.clock.now() + MIN_INTERVAL_MS);
       } else if (!this.#busy.has(entry) && !(lease.isBound && inUse.includes(lease.address))) {
@@ -136,7 +138,7 @@ export class Leases {
       try {
         this.#deps.connect(lease).release(lease);
       } catch {
-        // As with a release that is lost on the wire, the server lets the lease expire.
+        // The error is ignored. A release that was not sent only leaves the lease to expire.
       }
     }
   }

@@ -45,7 +45,7 @@ async function search(clock: Clock, link: Link, router: string | null): Promise<
   });
   try {
     await once(socket.bind(0, own.address), 'listening');
-    // A failure to send is reported as a missing reply.
+    // Socket errors are ignored. A search that could not be sent fails for lack of a reply.
     socket.on('error', () => undefined);
     socket.setMulticastInterface(own.address);
     for (let round = 0; round < SEARCHES && found.size === 0; round++) {

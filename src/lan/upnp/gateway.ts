@@ -29,8 +29,8 @@ const permissionHint =
   'the gateway must allow this port, and mappings to other hosts (miniupnpd: secure_mode=no)';
 
 /**
- * If the gateway refuses a request, a method throws an `OperatingError`. Any other error means that
- * the gateway is not usable.
+ * A client of one gateway. Its methods throw an `OperatingError` if the gateway refuses that one
+ * request. Any other kind of error means that the gateway cannot be used at all.
  */
 export class Gateway {
   readonly address: string;
@@ -85,7 +85,7 @@ export class Gateway {
     });
   }
 
-  /** Leaves the port alone if it is forwarded to another address. */
+  /** Removes the mapping, unless the gateway now forwards its port to another address. */
   async unmap(mapping: MappingRequest): Promise<void> {
     if ((await this.#targetOf(mapping)) === mapping.address)
       await this.#call('DeletePortMapping', externalPort(mapping));
@@ -138,7 +138,8 @@ async function exchange(
   try {
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       sent.on('response', resolve).on('error', reject);
-      // An unrequested protocol upgrade closes the request without a `response` or `error` event.
+      // If the gateway answers with a protocol upgrade, Node closes the request without a
+      // `response` or `error` event. Without this listener, the promise would never settle.
       sent.on('close', () => reject(new Error(`${url.host} closed the connection`))).end(body);
     });
     const { statusCode } = response;

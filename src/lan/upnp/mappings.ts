@@ -47,12 +47,15 @@ export class Mappings {
     for (const mapping of deps.config().committed.mappings) this.#add(mapping);
   }
 
-  /** What the replicated state should contain. */
+  /** The current mappings, which the agent copies into the replicated state. */
   records(): PortMapping[] {
     return [...this.#entries.values()].map(({ mapping }) => mapping);
   }
 
-  /** Starts whatever is due. Removals come first, because they free ports. */
+  /**
+   * Starts the next request to a gateway, if one is due. Removals come first, because a new mapping
+   * may need the port that they free.
+   */
   step(): void {
     if (this.#isBusy) return;
     const { clock, config } = this.#deps;

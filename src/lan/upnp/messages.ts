@@ -3,7 +3,7 @@ import { parseXml, XmlElement } from '@rgrove/parse-xml';
 
 export const ssdpGroup = { address: '239.255.255.250', port: 1900 } as const;
 
-/** A device of version 2 also answers a search for version 1. */
+/** The search asks for gateways of version 1, because those of version 2 answer that search too. */
 export const searchRequest = [
   'M-SEARCH * HTTP/1.1',
   `HOST: ${ssdpGroup.address}:${ssdpGroup.port}`,
@@ -78,9 +78,13 @@ export function soapFields(response: string): ReadonlyMap<string, string> {
   return fieldsOf(elementsOf(response));
 }
 
-/** The parser expands no custom entities and loads nothing. */
+/**
+ * Parses XML from a device. That is safe for untrusted input, because the parser expands no custom
+ * entities and loads no external files.
+ */
 function elementsOf(xml: string): XmlElement[] {
-  // XML reads every line break as `\n`. The parser would copy the whole text for each `\r`.
+  // Line breaks are converted to `\n` here, as XML requires. The parser would do that too, but
+  // slowly: it copies the whole text for each `\r`.
   const text = xml.trim().replace(/\r\n?/g, '\n');
   try {
     const { root } = parseXml(text, { ignoreUndefinedEntities: true });

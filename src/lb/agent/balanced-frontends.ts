@@ -21,8 +21,9 @@ export interface BalancedFrontendsDeps {
   readonly ipOf: IpOf;
   readonly placed: () => readonly PlacedVip[];
   /**
-   * Whether interfaces are still being chosen for new VIPs, so that `placed` is incomplete. Updates
-   * wait meanwhile, and the owner of this object calls `check` once `placed` is complete.
+   * Whether the agent is still choosing interfaces for new VIPs, so that `placed` is incomplete.
+   * The load balancer gets no update meanwhile, so `check` must be called when the choice has
+   * ended.
    */
   readonly isPlacing?: () => boolean;
 }

@@ -1,6 +1,7 @@
 /**
- * Reports a VIP without a frontend while an API server listens behind it. The holder's own server
- * then answers, so all looks well until that server stops.
+ * Reports a VIP that has no frontend although an API server listens behind it. Without a frontend,
+ * all clients reach the holder's own API server. That seems to work, but when this one server
+ * stops, its clients are not sent to another.
  */
 import { nowhere } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -15,12 +16,13 @@ type Listens = (address: string, port: number) => Promise<boolean>;
 
 interface Group {
   /**
-   * These VIPs are all of one address family, so a wildcard listener serves all or none of them.
+   * VIPs without a frontend. They are of one address family, so a server that listens on all
+   * addresses is behind all of them or none, and one check covers the group.
    */
   readonly vips: readonly string[];
   /**
-   * Whether an API server was found listening behind these VIPs. `seen` is never reset, because the
-   * moment when that server stops is just when clients fail and the finding is needed.
+   * Whether an API server was found listening behind these VIPs. The value stays `seen` even if
+   * that server stops, because clients fail just then, and the finding explains why.
    */
   listener: 'none' | 'checking' | 'seen';
 }

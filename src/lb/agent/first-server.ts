@@ -1,9 +1,11 @@
 /**
- * Tracks whether a new cluster is still waiting for its first API server. `init` and `join` create
- * a marker file, and the first healthy backend removes it permanently. Without the marker, a VIP
- * that does not respond is an outage. A host that was off when the first server came up learns from
- * the leader that the wait is over. A spec without an API server frontend never waits, because no
- * health check would end the wait.
+ * Tracks whether a new cluster is still waiting for its first API server. During that wait, it is
+ * normal that the VIP does not respond; afterwards, it is an outage.
+ *
+ * `init` and `join` start the wait by creating a marker file, and the first healthy backend ends it
+ * by removing the file for good. A host that was off at that time learns from the leader that the
+ * wait is over. A spec without an API server frontend never waits, because no health check would
+ * end the wait.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -15,7 +17,10 @@ import type { FrontendSpec } from '../../cluster/spec/spec.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { LbController } from '../controller.ts';
 
-/** A new leader is asked only after this delay, so that it can claim the VIPs first. */
+/**
+ * A new leader is asked whether it still waits only after this delay, so that the request does not
+ * hold up its claim of the VIPs.
+ */
 const ASK_AFTER_MS: Millis = 1_000;
 const RETRY_MS: Millis = 10_000;
 
@@ -80,8 +85,9 @@ function askLeaders(deps: FirstServerDeps, onSeen: () => void): () => void {
     if (leader === null || leader === selfId) return;
     try {
       const { verdict, waitingFor } = await statusOf(leader);
-      // Only an explicit null ends the wait. A leader of an older version omits `waitingFor`, and a
-      // host that is still joining has the verdict `unknown`.
+      // `waitingFor: null` means that the leader has stopped waiting. Two answers do not show that:
+      // a leader of an older version omits the field, and a host that is still joining, whose
+      // verdict is `unknown`, does not know yet.
       if (waitingFor === null && verdict !== 'unknown') onSeen();
     } catch {
       timer = clock.after(RETRY_MS, () => void ask());

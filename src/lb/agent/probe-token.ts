@@ -7,9 +7,9 @@ import type { DesiredFrontend, HealthCheck } from '../ports.ts';
 export type ProbeFiles = Required<Pick<HealthCheck, 'caFile' | 'tokenFile' | 'serverName'>>;
 
 /**
- * Adds the credential files to the health checks of the API servers on members. A check with TLS
- * settings of its own stays as it is. So does a frontend with only static backends, because those
- * may belong to another cluster.
+ * Adds the credential files to the health checks of the API servers on members. Two kinds of check
+ * get no credentials: one that has TLS settings of its own, and one whose frontend has only static
+ * backends, because those servers may belong to another Kubernetes cluster.
  */
 export function withProbeCredentials(
   frontends: readonly DesiredFrontend[],

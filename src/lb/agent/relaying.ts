@@ -24,7 +24,8 @@ export function linked(
   const places = new Map(placed.map((place) => [place.address, place]));
   return frontends.map(({ relay, ...frontend }) => {
     if ('problem' in relay) return { ...frontend, relay };
-    // Counted before any local condition, so that all members relay the same frontends.
+    // The frontend counts toward the limit even if this host cannot relay it. That way, all members
+    // agree on which frontends are over the limit.
     if (asksToRelay(frontend) && ++relayed > FRONTENDS_MAX) {
       return { ...frontend, relay: { problem: `it is limited to ${FRONTENDS_MAX} frontends` } };
     }
@@ -59,10 +60,10 @@ export function relayedIn(frontends: readonly DesiredFrontend[], before: Relayed
 }
 
 /**
- * Decides the source address of clients that run on the holder itself. For a VIP that can be
- * relayed, they should use the host's address instead of the VIP. The returned check of each such
- * VIP tells whether all `allowedSources` lists admit a given host address. If not, the clients keep
- * the VIP as their source, which every list admits.
+ * Decides which source address a client uses when it runs on the holder and connects to a VIP that
+ * can be relayed. It should use the host's address instead of the VIP, unless an `allowedSources`
+ * list would reject that address. In that case it keeps the VIP, which every list admits.
+ * @returns for each such VIP, a function that tells whether all its lists admit a host address
  */
 export function sourceRoutedIn(
   frontends: readonly DesiredFrontend[],

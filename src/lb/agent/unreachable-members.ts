@@ -1,7 +1,8 @@
 /**
  * Tracks the members that have stopped acknowledging the leader's heartbeats, which reveals a dead
- * host much sooner than health checks do. Their backends get no new connections until the host's
- * kernel responds to a probe, which shows that only the agent has failed.
+ * host much sooner than health checks do. The backends of such a member get no new connections. The
+ * leader also probes the member's kernel. If that responds, only the agent has failed, and the
+ * backends get connections again.
  */
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import { sameMembers } from '../../base/sets.ts';
@@ -32,9 +33,12 @@ interface Watch {
   isPresent: boolean;
 }
 
-/** Limits the work, since `check` is called at every lease renewal. */
+/** `check` is called at every renewal of the lease, but does its work at most this often. */
 const CHECK_EVERY_MS: Millis = 100;
-/** A new leader has not had an ack from every member yet. */
+/**
+ * For this long after an election, no member counts as unreachable, because the new leader has not
+ * had time to get an acknowledgment from each.
+ */
 const NEW_LEADER_MS: Millis = 200;
 /**
  * A member whose kernel does not answer a probe in this time gets no new connections. A later
@@ -43,9 +47,9 @@ const NEW_LEADER_MS: Millis = 200;
 const PROBE_TIMEOUT_MS: Millis = 200;
 const PROBE_EVERY_MS: Millis = 100;
 /**
- * If this host was cut off from the others for longer than this, the network had stalled: an
- * election would have been quicker. The unanswered heartbeats then do not count as a member's
- * silence.
+ * Being cut off from the other members for this long means that the network stalled, because an
+ * election would have been over sooner. Heartbeats that went unanswered during such a stall do not
+ * count toward the time after which a member is given up as gone.
  */
 const ELECTION_MS: Millis = 1_000;
 

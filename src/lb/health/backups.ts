@@ -18,8 +18,9 @@ export function withStandby(
     if (backend?.desired.backup !== true || !healthState.usable) return healthState;
     const isPreceded = backends.some(({ desired, health }, other) => {
       if (desired.backup === true && (allBackups || other >= index)) return false;
-      // This other backend has no probe result yet, so an unused backup waits for it. A backup must
-      // not get clients only because its own first probe finished first.
+      // A backend that ranks before this backup has no probe result yet, and may turn out healthy.
+      // So a backup that is not in use stays on standby. It would otherwise get clients only
+      // because its own first probe finished first.
       if (health.verdict === 'unknown') return !desired.draining && !backend.healthState.usable;
       return healthStates[other]?.usable === true && healthStates[other].bypassed !== true;
     });

@@ -5,7 +5,7 @@ import { sameData } from '../../base/same-data.ts';
 import type { HealthCheck } from '../ports.ts';
 import { type ServerCertificate, summarizeCertificate } from './certificates.ts';
 
-/** An API server reloads its certificate without a restart. */
+/** How often a certificate is read again. An API server can change it without a restart. */
 const REREAD_MS: Millis = 8_000;
 
 export class CertificateWatch {

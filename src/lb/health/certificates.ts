@@ -17,11 +17,14 @@ export interface ServerCertificate {
 
 export interface CertificateProblem {
   readonly reason: string;
-  /** False if the servers merely differ, so that the fault may lie with the other servers. */
+  /**
+   * Whether this server's certificate is certainly at fault. False if it merely differs from those
+   * of the other servers, which may be the wrong ones.
+   */
   readonly isCertain: boolean;
   /**
    * Set if at least half of the servers lack the same name in their certificates. Clients then
-   * probably use another name.
+   * probably connect by another name, so the missing one is unlikely to matter.
    */
   readonly isUsual?: boolean;
 }
@@ -48,7 +51,8 @@ export function summarizeCertificate(
     authority: isVerified ? '' : authorityOf(certificate).slice(0, MAX_AUTHORITY_CHARS),
     lacks: [
       ...(certificate.checkIP(vip) ? [] : [vip]),
-      // Like Go's clients, this ignores the common name.
+      // Only the subject alternative names count. Go's clients, such as kubectl, ignore the common
+      // name too.
       ...(!dnsName || certificate.checkHost(dnsName, { subject: 'never' }) ? [] : [dnsName]),
     ],
   };
@@ -72,9 +76,10 @@ interface Server {
 }
 
 /**
- * Returns the problem with each server's certificate, or null, by comparing it with the majority. A
- * server that is down still counts toward the majority. Its certificate may be outdated, though, so
- * a server is only blamed if it also differs from a server that is running.
+ * Returns the problem with each server's certificate, or null, by comparing it with the
+ * certificates of the majority. A server that is down counts toward the majority with the last
+ * certificate that was seen, which may be outdated. So a certificate is only reported if it also
+ * differs from that of a running server.
  */
 export function certificateProblems(servers: readonly Server[]): (CertificateProblem | null)[] {
   const known = servers.flatMap(({ certificate }) => certificate ?? []);
@@ -103,7 +108,8 @@ export function certificateProblems(servers: readonly Server[]): (CertificatePro
       return { reason, isCertain: false };
     }
     if (names.length === 0) return null;
-    // For example, k0s adds the VIP only to the certificate of the host that holds it.
+    // Many servers lack this name, and that can be normal. For example, k0s adds the VIP only to
+    // the certificate of the host that holds the VIP.
     const reason = `its certificate lacks ${names[0]}, unlike another server's`;
     return { reason, isCertain: false, isUsual: true };
   });

@@ -1,8 +1,8 @@
 /**
- * Times how long each backend has been failing while another one is up. When all API servers lose
- * etcd, probes see that outage begin and end at different moments: an API server queries etcd once
- * a second, waits 2 s for the reply, and serves the previous result meanwhile. So a backend is only
- * blamed if it differs from the others for longer than a grace period.
+ * Times how long each backend has been failing while another one is up, and blames the backend only
+ * after a grace period. The wait is needed because an etcd outage, which hits all API servers at
+ * once, shows in their probes at different moments: an API server queries etcd once a second, waits
+ * 2 s for the reply, and reports the previous result meanwhile.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { type Health, isBrokenAlone, isOutage, isOutranked, type Member } from './health.ts';
@@ -10,12 +10,16 @@ import { type Health, isBrokenAlone, isOutage, isOutranked, type Member } from '
 const MIN_GRACE_MS: Millis = 4_000;
 const GRACE_INTERVALS = 4;
 /**
- * API servers reconnect to etcd with backoff, so after a long outage they return far apart. The
- * grace period therefore grows to the length of the outage, up to this limit.
+ * API servers reconnect to etcd with backoff, so after a long outage some recover much later than
+ * others. To avoid blaming the late ones, the grace period grows to the length of the outage, up to
+ * this limit.
  */
 const MAX_RECOVERY_MS: Millis = 120_000;
 
-/** Each flag is set once its condition has held for a grace period, and cleared when it ends. */
+/**
+ * The flags in a backend's `health`, each with its condition. A flag is set once the condition has
+ * held for a grace period, and is cleared as soon as the condition no longer holds.
+ */
 const FLAGS = [
   { flag: 'overdue', holds: isOutranked },
   { flag: 'resetDue', holds: isBrokenAlone },

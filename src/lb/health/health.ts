@@ -1,9 +1,10 @@
 /**
- * Turns probe results into backend states. Each backend has a tier that changes after `rise` or
- * `fall` consecutive results, so that one lost packet does not move traffic. New connections go to
- * the best tier that is not empty: a health check may steer traffic, but never refuses all of it.
+ * Turns probe results into backend states. Each backend has a level of health, its tier (`TIERS`).
+ * The tier improves after `rise` consecutive results and worsens after `fall`, so that one lost
+ * packet does not move traffic. New connections go to the best tier that has a backend, even if
+ * that is the failing tier. So health checks choose among backends, but never refuse all traffic.
  *
- * Pure: results go in, new values come out; an unchanged value is the same object.
+ * The functions are pure, and return the same object if nothing has changed.
  */
 import type { BackendState, BackendView, Protocol } from '../ports.ts';
 import { certificateProblems, type ServerCertificate } from './certificates.ts';
@@ -26,7 +27,7 @@ export interface ProbeResult {
   readonly unauthorized?: boolean;
   /** The Kubernetes health checks that fail. */
   readonly failingChecks?: readonly string[];
-  /** The probe timed out; a second request found the failing checks. */
+  /** The probe timed out, and `failingChecks` comes from a second request that skipped etcd. */
   readonly timedOut?: boolean;
   /** The host refused the connection. */
   readonly refused?: boolean;
@@ -61,16 +62,23 @@ export interface ConnectFailure {
   readonly reason: string;
 }
 
-/** Consecutive results that change the verdict; both at least 1. */
+/**
+ * How many consecutive results change a backend's verdict: `rise` to up, and `fall` to down. Both
+ * are at least 1.
+ */
 export interface Thresholds {
   readonly rise: number;
   readonly fall: number;
 }
 
 export interface Health {
-  /** `unknown` until the first result, which decides alone. */
+  /**
+   * Is `unknown` until the first result. That result sets it without waiting for `rise` or `fall`.
+   */
   readonly verdict: 'unknown' | 'up' | 'down';
-  /** Refines the verdict; if absent, `ready` when up and `failing` otherwise. */
+  /**
+   * The backend's tier. If absent, it is `ready` for the verdict `up`, and `failing` for any other.
+   */
   readonly tier?: Tier;
   /** The Kubernetes health checks that failed in the last probe. */
   readonly failingChecks?: readonly string[];
@@ -80,9 +88,15 @@ export interface Health {
   readonly slow?: boolean;
   /** The server has announced a graceful shutdown, and has not responded otherwise since. */
   readonly stopping?: boolean;
-  /** It has been {@link isOutranked} for a whole grace period. */
+  /**
+   * The backend has failed its check for a whole grace period while another one was up ({@link
+   * isOutranked}).
+   */
   readonly overdue?: boolean;
-  /** It has been {@link isBrokenAlone} for a whole grace period. */
+  /**
+   * The backend has hung or failed a named check for a whole grace period while the others were fit
+   * to take its clients ({@link isBrokenAlone}). Its connections may then be reset.
+   */
   readonly resetDue?: boolean;
   /** The last probe passed, whatever the verdict. */
   readonly passed?: boolean;
@@ -102,12 +116,16 @@ export interface Health {
   /** Consecutive failures to connect. Invariant: at most `fall`. */
   readonly misses: number;
   /**
-   * The backend no longer responds, so its established connections are useless: `fall` consecutive
-   * connects failed and reset-veto.ts agrees, or a late response never arrived. A slow or failing
-   * server is not gone, because resetting its clients would only add the cost of their reconnects.
+   * The backend no longer responds, so its established connections are useless. This is set in two
+   * cases: `fall` consecutive connects have failed and reset-veto.ts finds no other explanation, or
+   * the response to a timed-out probe never arrived. A server that is only slow or fails its check
+   * is not gone, because resetting its clients would just add the cost of their reconnects.
    */
   readonly gone: boolean;
-  /** `fall` consecutive connects got no response. Until it is also `gone`, its connections wait. */
+  /**
+   * `fall` consecutive connects got no response. The host may only be paused, so its established
+   * connections are not reset until `gone` is set too.
+   */
   readonly silent?: boolean;
   /** The host refuses new connections, so it is up and established ones may still work. */
   readonly refuses: boolean;
@@ -151,9 +169,10 @@ export function afterProbe(health: Health, result: ProbeResult, thresholds: Thre
   // etcd and caches the result, so another probe would add nothing.
   if (tier === 'ready-except-etcd' && result.timedOut !== true) return turned;
   const needed = TIERS.indexOf(tier) < TIERS.indexOf(current) ? thresholds.rise : thresholds.fall;
-  // Below the tier `ready`, both a failed and a passed probe can contradict the current tier. The
-  // streak then restarts whenever the outcome flips, or a failure followed by a success would count
-  // as two successes.
+  // `streak` counts the consecutive results that differ from the current tier. In a tier below
+  // `ready`, those can be passed probes as well as failed ones. So the count restarts whenever a
+  // pass follows a failure or the reverse. Without that, a failure and a pass would count as two
+  // passes.
   const streak = current !== 'ready' && health.passed !== healthy ? 1 : health.streak + 1;
   if (streak >= needed) return turned;
   const progress =
@@ -184,9 +203,9 @@ function presence(
 }
 
 /**
- * Whether a backend's established connections have nothing left to talk to. That is not so if the
- * host refuses new TCP connections, because that host is running: either its server is finishing
- * the established connections in a graceful shutdown, or its kernel has closed them.
+ * Whether the server behind a backend's established connections has vanished, so that they must be
+ * reset. A host that refuses new TCP connections has not vanished: it is running, and either its
+ * server is finishing the connections in a graceful shutdown, or its kernel has closed them.
  */
 export function hasVanished(
   { gone, refuses }: { readonly gone: boolean; readonly refuses?: boolean },
@@ -196,23 +215,28 @@ export function hasVanished(
 }
 
 /**
- * `health` after a probe that timed out has passed after all. A congested link can delay the checks
- * of a server that works, so that server is slow but does not hang. No link lies between this host
- * and its own server, which therefore still counts as hung.
+ * Returns the new health when a probe has timed out, but a successful response has arrived later. A
+ * congested link can delay the responses of a working server, so a server on another host now
+ * counts as slow instead of hung. A server on this host still counts as hung, because no link can
+ * explain its delay.
  */
 export function afterLateSuccess(health: Health, isOnThisHost: boolean): Health {
   if (health.hung !== true) return health;
   return unlessSame(health, { ...health, hung: isOnThisHost, slow: true });
 }
 
-/** `health` after the extended timeout for a late response has expired. */
+/**
+ * Returns the new health when the response to a timed-out probe has not arrived within a second,
+ * much longer timeout either.
+ */
 export function afterSilence(health: Health): Health {
   return unlessSame(health, { ...health, gone: true });
 }
 
 /**
- * `health` after a client's connection failed. A refusal counts as a failed probe. A timeout only
- * makes the backend suspect; otherwise, on a lossy network, busy clients would outvote the probes.
+ * Returns the new health after a client's connection to the backend has failed. A refusal counts as
+ * a failed probe. A timeout only makes the backend `suspect`. If timeouts counted as failed probes,
+ * a lossy network with many clients would mark a backend down although its probes pass.
  */
 export function afterConnectFailure(
   health: Health,
@@ -304,8 +328,9 @@ function byReadiness(members: readonly Member[]): HealthState[] {
 function healthStateOf({ draining, health }: Member, best: Tier, mayBypass: boolean): HealthState {
   const { reason } = health;
   const tier = tierOf(health);
-  // A lack of etcd counts from the first failed probe, without waiting for the tier to change. The
-  // server may already have hidden the failure behind cached results for 3 s.
+  // New connections avoid a server as soon as one probe shows that it lacks etcd, even if its tier
+  // has not changed yet. The server caches its etcd check, so by then it may have been failing for
+  // 3 s already.
   const lacksEtcd = tier === 'ready-except-etcd' || failsOnlyEtcd(health.failingChecks ?? []);
   const bypassed = mayBypass && lacksEtcd && health.passed !== true;
   const preferred = !health.suspect && !bypassed;
@@ -360,9 +385,9 @@ function isMajorityUnfit(members: readonly Member[]): boolean {
 }
 
 /**
- * Whether most backends are broken, in which case even a server that never responds keeps its
- * clients. Unlike in `isMajorityUnfit`, slow servers do not count as broken, because they would
- * serve those clients better than a server that never responds.
+ * Whether most backends are broken. In that case, not even a server that never responds has its
+ * clients reset. Unlike in `isMajorityUnfit`, slow servers do not count here, because clients are
+ * better off on a slow server than on one that never responds.
  */
 export function isMajorityBroken(members: readonly Member[]): boolean {
   const broken = members.filter(({ health }) => isBroken(health) && health.slow !== true);
@@ -371,7 +396,8 @@ export function isMajorityBroken(members: readonly Member[]): boolean {
 
 /**
  * Whether a server hangs or names a failing check, other than in a graceful shutdown. An error
- * status that names no check does not count, because many servers ask to be drained that way.
+ * status that names no check does not count as broken. Many servers return one on purpose, to get
+ * no new clients while they finish serving the present ones.
  */
 function isBroken({ hung, stopping, failingChecks = [] }: Health): boolean {
   return stopping !== true && (hung === true || failingChecks.length > 0);

@@ -10,7 +10,8 @@ export function isOwnAddress(address: string): boolean {
     const all = Object.values(networkInterfaces()).flatMap((each = []) => each);
     return all.some((it) => canonicalIp(it.address) === wanted);
   } catch {
-    // The list needs a socket, and a busy proxy may have no file descriptor left.
+    // Listing the addresses needs a socket, and fails if a busy proxy has no file descriptor left.
+    // The address then counts as another host's.
     return false;
   }
 }

@@ -8,8 +8,9 @@ import type { ProbeResult } from './health.ts';
 import type { Prober } from './probe.ts';
 
 /**
- * A batch opens at most `PROBES_MAX` connections. As checks can share a connection, and handling
- * each result has a cost too, it also answers at most `CHECKS_MAX` checks.
+ * The limits of one batch: it opens at most `PROBES_MAX` connections, and completes at most
+ * `CHECKS_MAX` checks. The second limit is needed because many checks can share one connection, and
+ * handling each check's result takes time too.
  */
 const PROBES_MAX = 50;
 const CHECKS_MAX = 320;

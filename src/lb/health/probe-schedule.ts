@@ -98,8 +98,8 @@ export class ProbeSchedule {
       if (backend.timer !== null && backend.probe === null) this.probeNow(backend);
     });
     if (result.late !== undefined) this.#waitFor(backend, result.late);
-    // The server has responded to this probe, so stop waiting for the response to an earlier one.
-    // That request may just have been lost.
+    // The server has responded to this probe. So stop waiting for the response to an earlier one:
+    // that request may just have been lost, and must not make the server count as hung.
     else if (result.acceptsTcp) backend.late?.giveUp();
     onResult(backend, result, way);
   }

@@ -1,13 +1,13 @@
 /**
- * Probes one backend. What matters is whether the *next* client would be served, and a server that
- * has closed its port still responds on old connections. So a probe that follows a failure uses a
- * new connection. Most routine probes reuse a keep-alive connection, because TLS handshakes would
- * dominate their CPU cost. Losing that connection triggers a new probe.
+ * Probes one backend, to learn whether it would serve the *next* client. Most routine probes reuse
+ * a keep-alive connection, because TLS handshakes would dominate their CPU cost. But a server that
+ * has closed its port still responds on old connections, so a probe that follows a failure opens a
+ * new one. If the keep-alive connection is lost, a new probe starts at once.
  *
  * Handshakes use the cheapest widely supported key exchange, and resume the last session if
  * certificates are not verified.
  *
- * Certificates are verified only if the spec names a CA, because there is none before kubeadm has
+ * Certificates are verified only if the spec names a CA, because no CA exists before kubeadm has
  * run. A probe sends credentials only to a verified server. The certificates of API servers are
  * also compared with each other (certificates.ts).
  */
@@ -54,8 +54,9 @@ export type Prober = (
 export type ProbeDeps = TrustDeps;
 
 /**
- * Key exchange groups that nearly every server supports. Node's first choice is more expensive than
- * a probe needs, and OpenSSL servers pick secp384r1 if offered, at three times the cost.
+ * The key exchange groups that a probe offers, which nearly every server supports. Node's default
+ * list costs more CPU time: its first choice is expensive, and it includes secp384r1, which OpenSSL
+ * servers then pick, at three times the cost.
  */
 const CHEAP_GROUPS = 'X25519:prime256v1';
 const NO_HTTP = 'connected, but the response is not HTTP';
@@ -90,7 +91,7 @@ function proberByType(check: HealthCheck, deps: ProbeDeps): Prober {
   }
 }
 
-/** Probes per keep-alive connection. */
+/** A keep-alive connection is replaced after this many probes. */
 const PROBES_OF_CONNECTION = 5;
 /** The idle timeout of a keep-alive connection. */
 const KEPT_IDLE_MS: Millis = 30_000;
@@ -111,9 +112,12 @@ interface RequestOptions {
 type Connection = ConnectionReuse | 'full handshake';
 
 interface Agents {
-  /** The agent for the next probe, which may hold a keep-alive connection. */
+  /** The `http.Agent` for the next probe, which may hold a keep-alive connection. */
   next(way: Connection): Promise<Pick<RequestOptions, 'agent' | 'token'>>;
-  /** Offers all key exchange groups from now on; false if it already does. */
+  /**
+   * Offers all key exchange groups from now on, instead of only `CHEAP_GROUPS`. Returns false if
+   * all were offered already.
+   */
   widen(): boolean;
 }
 
@@ -136,7 +140,8 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
         }
       : { ...(await agents.next(way)), keeps: uses > 0 };
     const result = await probeAndDiagnose(target, check, clock, signal, options);
-    // The server closed an idle connection just as it was reused.
+    // The server closed the idle keep-alive connection just as the probe reused it. That is no
+    // failure of the backend, so probe again on a new connection.
     if (result === 'lost') return probe(target, signal, 'new connection');
     const certificate = certificates.of(name);
     return certificate === undefined ? result : { ...result, certificate };
@@ -157,9 +162,10 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
 }
 
 /**
- * An API server waits longer for etcd than a probe waits for the server, so a hung etcd looks like
- * a hung server. A slow probe is therefore joined by a second request that excludes etcd and has
- * the same deadline.
+ * Probes an API server, and tells a hung server from a hung etcd. Both make the probe time out,
+ * because the server waits longer for etcd than the probe waits for the server. So if the probe is
+ * slow, a second request with the same deadline asks for all checks except etcd's. If that one is
+ * answered, the server itself does not hang.
  */
 async function probeAndDiagnose(
   target: ProbeTarget,
@@ -187,7 +193,10 @@ async function probeAndDiagnose(
   return { ...found, timedOut: true };
 }
 
-/** Agents with the configured verification, reused until the trust settings change. */
+/**
+ * Provides the `http.Agent`s of HTTPS probes, with the certificate verification that the check asks
+ * for. An agent is reused until the trust settings change.
+ */
 function httpsAgents(check: HealthCheck, deps: ProbeDeps): Agents {
   let trust = trustReader({ ...check, groups: CHEAP_GROUPS }, deps);
   let isWide = false;
@@ -280,7 +289,10 @@ function probeHttp(
       hasCredentials: check.certFile !== undefined || check.tokenFile !== undefined,
       withoutEtcd: way.withoutEtcd === true,
     };
-    /** Known once the headers have arrived; it is the result if the body does not follow. */
+    /**
+     * The judgment by the status line, set once the headers have arrived. It becomes the probe's
+     * result if the body never follows.
+     */
     let judgment: Judgment | undefined;
     const conclude = (found: Judgment): void =>
       resolve({ acceptsTcp, ...found, ...(lost && { lost }) });
@@ -332,7 +344,8 @@ function probeHttp(
       else fail(connectErrorReason(error), isRefusal(error));
     });
     request.on('close', () => {
-      // A protocol upgrade emits neither a response nor an error.
+      // If the server answers with a protocol upgrade, Node emits neither a response nor an error,
+      // so the probe must fail here.
       fail(NO_HTTP);
       start.stop();
       timer.cancel();
@@ -342,10 +355,15 @@ function probeHttp(
   });
 }
 
-/** Connections whose last probe has asked the server to close them. Their close is no loss. */
+/**
+ * The connections that have carried their last probe, which asked the server to close them. When
+ * one of these closes, that is expected and is not reported as `lost`.
+ */
 const lastProbes = new WeakSet<Socket>();
 
-/** The promise that each connection's loss resolves. All probes on a connection share it. */
+/**
+ * For each connection, the promise that resolves when it is lost. Its probes share that promise.
+ */
 const losses = new WeakMap<Socket, Promise<void>>();
 
 function whenClosed(socket: Socket): Promise<void> {

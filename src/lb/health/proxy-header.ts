@@ -12,7 +12,10 @@ export function sendHeader(socket: Socket, { proxyHeader }: HealthCheck): void {
   socket.write(checkHeader(proxyHeader, from, to));
 }
 
-/** Makes `agent` send the header before TLS or HTTP. Requests then get connected sockets only. */
+/**
+ * Makes `agent` send the header before any TLS or HTTP. A request therefore gets its socket only
+ * after the socket has connected.
+ */
 export function withHeader(agent: Agent, check: HealthCheck): Agent {
   if (check.proxyHeader === undefined) return agent;
   const startTls = agent.createConnection.bind(agent);

@@ -1,9 +1,11 @@
 /**
- * Prevents the reset of an unreachable backend's connections while the backend has been silent only
- * briefly, and while no other backend is reachable either. The latter happens when a firewall
- * reloads: it drops every new connection for a while, but established ones work throughout. The
- * keep-alive connections of probes keep working too, so only a new connection shows that a backend
- * is reachable.
+ * Holds back the reset of an unreachable backend's connections in two cases, in which they may
+ * still work:
+ *
+ * - The backend has been silent only briefly.
+ * - No other backend is reachable either. That happens when a firewall reloads: it drops all new
+ *   connections for a while, but established ones work throughout. This includes the keep-alive
+ *   connections of probes, so only a new connection counts as proof that a backend is reachable.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { Silence } from '../../base/silence.ts';
@@ -69,7 +71,8 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis }> {
   }
 
   #timeSilence(backend: Backend, result: ProbeResult, way: ConnectionReuse): void {
-    // A request on a keep-alive connection needs no handshake, so it is the first sign of silence.
+    // An unanswered request on a keep-alive connection counts as silence too. Such a probe makes no
+    // TCP handshake that could fail, so the missing response is the first sign of a dead host.
     const isUnanswered = way === 'any connection' && result.late !== undefined;
     if ((result.acceptsTcp && !isUnanswered) || result.refused === true) {
       this.#silences.delete(backend);

@@ -8,7 +8,7 @@ import { excludedEtcd, failingChecksIn } from './kubernetes-checks.ts';
 const MAX_BODY_BYTES = 64 * 1024;
 /**
  * A probe reads at most this many body chunks, or interim (1xx) responses. Each takes a turn of the
- * event loop, which may be that of the agent itself.
+ * event loop, and probes may run in the agent's own loop, which a server must not keep busy.
  */
 export const MAX_PIECES = 64;
 
@@ -17,7 +17,7 @@ export type Judgment = Pick<ProbeResult, 'healthy' | 'reason' | 'failingChecks' 
 export interface Expectation {
   readonly expectStatus: number;
   readonly hasCredentials: boolean;
-  /** The request excluded the etcd checks, because the full check is not returning. */
+  /** The request asked the server to skip its etcd checks, because the full check was slow. */
   readonly withoutEtcd: boolean;
 }
 
@@ -36,7 +36,7 @@ export function judgeStatus(response: StatusLine, expected: Expectation): Judgme
   return { healthy: false, reason: status < 400 ? `${text}, not ${expectStatus}` : text };
 }
 
-/** `judgment` with the checks that the body names. */
+/** Returns `judgment`, extended by the failing Kubernetes checks that the response body names. */
 export function judgeBody(
   judgment: Judgment,
   body: string,
@@ -78,13 +78,14 @@ const BARE_LF = /^(?:[^\r\n]+\r\n)*[^\r\n]*\n/;
 const MAX_STATUS_LINE_BYTES = 256;
 
 /**
- * Keeps the start of the next response on a socket. HAProxy's health checks accept a few responses
- * that even Node's lenient parser rejects, such as `HTTP/1.1  200 OK` with two spaces. The probe
- * then judges the backend by the status line alone.
+ * Records the first bytes of the next response on a socket, so that a probe can judge the backend
+ * by the status line alone. That is needed in two cases:
  *
- * The same goes for a response with a line that ends in LF alone. Its server is usually a script
- * such as `echo … | nc -l`, which refuses all other connections until the client has closed this
- * one. So the probe must neither wait for the rest of the response, nor keep the connection.
+ * - Node's parser rejects the response, even in its lenient mode, although HAProxy's health checks
+ *   accept it. An example is `HTTP/1.1 200 OK` with two spaces.
+ * - A line of the response ends in LF alone. The server is then usually a script such as `echo … |
+ *   nc -l`, which refuses all other connections until the client has closed this one. So the probe
+ *   must close the connection without waiting for the rest of the response.
  */
 export class ResponseStart {
   #text = '';
@@ -96,7 +97,8 @@ export class ResponseStart {
     // After an informational status, the final one is still to come.
     if (status === null || (status.statusCode ?? 0) < 200) return;
     this.#onScript(status);
-    // The parser reads this chunk next, and must still have its socket.
+    // The socket is destroyed a tick later, because the HTTP parser is about to read this chunk,
+    // and needs the socket for that.
     process.nextTick(() => this.#socket?.destroy());
   };
 
@@ -115,7 +117,10 @@ export class ResponseStart {
     this.#socket?.off('data', this.#append);
   }
 
-  /** The status line of a response that the parser has rejected; null if the error stands. */
+  /**
+   * If the parser has rejected the response for one of the `TOLERATED_ERRORS`, returns its status
+   * line. Returns null for any other error.
+   */
   statusDespite(error: Error): StatusLine | null {
     return TOLERATED_ERRORS.has(errorCode(error) ?? '') ? this.#status() : null;
   }

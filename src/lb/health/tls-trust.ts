@@ -70,7 +70,8 @@ async function read(trust: TlsTrust, { readFile }: TrustDeps): Promise<Material>
   const [ca, cert, key, token] = await Promise.all(
     paths.map((path) => (path === undefined ? undefined : readFile(path))),
   );
-  // An empty list keeps Node from loading its own store of public roots; an empty string does not.
+  // With nothing to trust, `ca` is an empty list. Given an empty string, Node would load its own
+  // store of public root certificates.
   return { ca: ca || (trust.systemTrust ? systemRoots() : []), cert, key, token: token?.trim() };
 }
 
@@ -80,8 +81,8 @@ function optionsOf(trust: TlsTrust, { ca, cert, key, token }: Material): TrustOp
   }
   const secureContext = createSecureContext({
     ca,
-    // A client certificate requires TLS 1.3, because with TLS 1.2, Node sends it before it has
-    // verified the server.
+    // A client certificate is used only with TLS 1.3. With TLS 1.2, Node would send the certificate
+    // before it has verified the server.
     ...(cert !== undefined && { cert, key, minVersion: 'TLSv1.3' }),
     ...(trust.groups !== undefined && { ecdhCurve: trust.groups }),
   });

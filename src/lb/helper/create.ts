@@ -40,10 +40,11 @@ export function createTableForwarder(
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
     onPlans: (plans) => {
-      // A table that is marked as unused is rewritten if a firewall reload brings back a saved copy
-      // (linux/nftables/unused-tables.ts). The relay's table is always marked so: after its last
-      // frontend has left the relay, it keeps plans for the connections that are still open, and
-      // the load balancer no longer checks the table then.
+      // A firewall reload can bring back an outdated copy of a table. While a table is in use, the
+      // load balancer notices that. A table that is marked as unused is watched and rewritten by
+      // linux/nftables/unused-tables.ts instead. The relay's table is always marked as unused,
+      // because it keeps plans for open connections after its last frontend has left the relay,
+      // when the load balancer no longer checks it.
       if (plans.length > 0 && table !== 'relay') markUsed('inet', TABLES[table]);
       else markUnused('inet', TABLES[table], () => forwarder.set(plans));
     },

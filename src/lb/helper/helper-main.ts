@@ -65,7 +65,7 @@ async function perform(target: Target, call: Call): Promise<unknown> {
   switch (call.method) {
     case 'set': {
       received = new Map(call.keys.map((key) => [key, defined(received.get(key), `plan ${key}`)]));
-      // The forwarder skips its work when it gets the same array again.
+      // Keep the old array if the plans are unchanged, because the forwarder then skips its work.
       if (!sameData(plans, [...received.values()])) plans = [...received.values()];
       return target.set(plans);
     }

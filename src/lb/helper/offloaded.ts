@@ -1,8 +1,8 @@
 /**
  * An nftables or IPVS forwarder that moves to a helper process once its plans, which say how to
  * forward each frontend, are large. Building rules, starting nft, netlink requests and reading
- * counters then cost nothing on the agent's thread, which renews the lease. The helper takes over
- * what is in the kernel, and connections continue.
+ * counters then take no time on the agent's thread, where they would delay the renewal of the
+ * lease. The helper takes over the rules that are in the kernel, so open connections continue.
  */
 
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
@@ -33,7 +33,10 @@ export interface OffloadedDeps {
    */
   readonly local: Forwarder & Partial<VirtualServerForwarder>;
   readonly helpers: ChildHost;
-  /** Sets the sysctls for these plans. Only the agent records their previous values. */
+  /**
+   * Sets the sysctls that these plans need. This runs in the agent and not in the helper, because
+   * only the agent records the previous values, from which the sysctls are later restored.
+   */
   readonly prepareHost: (plans: readonly ForwardPlan[]) => void;
   /** Called before each change, with the plans that the table is to have. */
   readonly onPlans?: (plans: readonly ForwardPlan[]) => void;
@@ -58,7 +61,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
   readonly #deps: OffloadedDeps;
   #helper: Helper | null = null;
   #plans: readonly ForwardPlan[] = [];
-  /** Changes do not overlap, so that only one process writes to the table. */
+  /** Runs changes one at a time, so that the agent and the helper never write the table at once. */
   readonly #enqueue = serial();
 
   constructor(deps: OffloadedDeps) {
@@ -124,7 +127,8 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
 
   clear(): Promise<void> {
     this.#deps.onPlans?.([]);
-    // Killing the helper before queueing ends any earlier change that is still waiting for it.
+    // An earlier change may still be waiting for the helper, and would hold up the queue. Killing
+    // the helper first ends that wait.
     this.#helper?.kill();
     return this.#enqueue(() => {
       this.#helper?.kill();

@@ -6,7 +6,7 @@ import type { Forwarder, ForwardPlan } from '../ports.ts';
 export type TableName = 'forward' | 'relay' | 'ipvs';
 
 export type Call =
-  /** The plans have been sent before, and are named by {@link planKey}. */
+  /** Installs the plans with these keys ({@link planKey}). Earlier messages carried the plans. */
   | { readonly method: 'set'; readonly keys: readonly string[] }
   | { readonly method: 'installSelfTest'; readonly selfTestPlan: ForwardPlan }
   | { readonly method: 'resetBackend'; readonly args: Parameters<Forwarder['resetBackend']> }

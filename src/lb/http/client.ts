@@ -1,7 +1,7 @@
 /**
- * One client of an HTTP proxy, with its backend connection. As on the other data paths, a client
- * stays with its backend. A request selects a new backend only after the old one has closed its
- * connection.
+ * One client of an HTTP proxy, with its backend connection. As on the other data paths, all
+ * requests of a client go to the same backend. Another backend is selected only after the previous
+ * backend has closed its connection.
  */
 import { Agent, type AgentOptions } from 'node:http';
 import type { Socket } from 'node:net';

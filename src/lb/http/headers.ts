@@ -1,6 +1,7 @@
 /**
- * The headers that identify the client to a backend. Each proxy appends its client to
- * X-Forwarded-For, so the last address is the one that was actually observed.
+ * The headers that identify the client to a backend. The client's address is appended to any
+ * X-Forwarded-For header that the request already has. So only the last address in that header is
+ * one that this proxy has seen itself.
  */
 import type { IncomingMessage } from 'node:http';
 
@@ -10,7 +11,7 @@ export interface Arrival {
   readonly encrypted: boolean;
 }
 
-/** By lowercase name. They override the request's own headers. */
+/** Returns the forwarding headers, by lowercase name. They replace those in the request. */
 export function forwardedHeaders(
   { headers }: Pick<IncomingMessage, 'headers'>,
   { address, encrypted }: Arrival,

@@ -275,7 +275,8 @@ export class HttpProxy implements FrontendProxy {
       request.socket.destroy();
       return;
     }
-    // A backend may close a keep-alive connection just as the next request is sent.
+    // A backend may close a keep-alive connection just as the next request is sent on it. Such a
+    // request is retried once, if repeating it is safe.
     const wasStale = this.#requests.get(request)?.reusedSocket === true;
     if (wasStale && isRepeatable(request) && !this.#retried.has(request)) {
       this.#retried.add(request);

@@ -146,7 +146,8 @@ export class Upstreams {
     const encrypted = connectTls({
       socket,
       ...(await trust()),
-      // An IP address is not sent as SNI, but must be in the certificate.
+      // Without a server name, the certificate is verified against the backend's IP address. The
+      // address goes into `host`, because SNI does not allow IP addresses.
       ...(serverName === null ? { host: address } : { servername: serverName }),
       ALPNProtocols: ['http/1.1'],
     });
@@ -168,7 +169,8 @@ export class Upstreams {
       timer.cancel();
       resolve(null);
     });
-    // This listener stays for the socket's lifetime; its user watches for the close event.
+    // This listener stays after the promise has settled, so that a later error is not left
+    // unhandled. The code that then uses the socket learns of the error from the close event.
     socket.on('error', (error) => {
       timer.cancel();
       resolve(failureOf(error));

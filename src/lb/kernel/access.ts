@@ -29,7 +29,8 @@ export class Access {
       ...deps,
       events: { failed: 'lb.not-filtered', again: 'lb.filtered' },
       declare: () => sourceFilter(this.#lists),
-      // The relay keeps forwarding without an agent, so the filter stays too.
+      // The filter is not removed when the agent stops. The relay keeps forwarding without an
+      // agent, and must go on rejecting clients that are not allowed.
       clear: async () => undefined,
     });
   }
@@ -62,7 +63,8 @@ export class Access {
       await this.#filter(this.#lists);
       return plans;
     } catch {
-      // The reconciler retries and reports the error.
+      // The error is not handled here. `check` makes the reconciler try again, and report a
+      // failure.
       this.check();
       return plans.map((plan) => (plan.allowedSources === undefined ? plan : closed(plan)));
     }

@@ -1,12 +1,12 @@
 /**
  * Tracks members that have left a frontend or changed address. Their backends keep serving
- * established connections. So for a while, the relay offers them the packets whose connection no
- * other member has.
+ * established connections. So for a while, when no present member has a packet's connection, the
+ * relay offers that packet to the departed members.
  *
- * Departed members have no health checks or heartbeats, so they are probed here. A member that does
- * not have a packet's connection must send the packet back, so that the client can be reset. A
- * departed member that no longer does so would prevent every reset, including those for other
- * members' connections.
+ * A member that does not have the connection must send the packet back, because the client is reset
+ * only after all members have done so. A departed member that has stopped sending packets back
+ * would therefore prevent every reset. Departed members have no health checks or heartbeats that
+ * would reveal this, so they are probed here.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { Silence } from '../../base/silence.ts';
@@ -14,8 +14,8 @@ import { endpoint, MEMBERS_MAX } from '../data-path.ts';
 import type { ForwardPlan, RelayMember, RelayPlan, ReturnProbe } from '../ports.ts';
 
 /**
- * How long a departed member is still tried. That is long enough for requests to finish, and a
- * removed control-plane node cannot serve properly anyway.
+ * How long the relay still offers packets to a departed member. That is long enough for requests to
+ * finish. Longer would not help, because a removed control-plane node cannot serve properly.
  */
 const KEEP_MS: Millis = 300_000;
 /** How often a removed member is probed while it may still have relayed connections. */
@@ -24,7 +24,7 @@ const PROBE_EVERY_MS: Millis = 500;
 interface Departure {
   readonly member: RelayMember;
   readonly path: Parameters<ReturnProbe>[1];
-  /** The MACs of all members before it left, which include its own. */
+  /** The MACs that all members had before this one left, including its own. */
   readonly macs: readonly string[];
   readonly until: Millis;
   readonly silence: Silence;
@@ -125,8 +125,9 @@ export class Departed {
 }
 
 /**
- * The departed member as the plan lists it. One that has stopped answering probes is no longer
- * tried, but stays listed, because its address may be the former address of this host's backend.
+ * Returns the plan's entry for a departed member. A member that has stopped answering probes is
+ * offered no packets, but keeps its entry. It may be this host under its former address, and the
+ * plan must still list that address of this host's backend.
  */
 function memberOf({ member, silence }: Departure): RelayMember {
   const departed = { ...member, weight: 0, fresh: false, hasLeft: true } as const;

@@ -64,18 +64,18 @@ export class KernelDirector {
     for (const { address } of this.#deps.state.frontends) {
       if (this.#known.has(address)) continue;
       this.#known.add(address);
-      // Relayed connections must survive. It may not be known yet whether members can relay, so for
-      // a VIP that the previous agent relayed, every frontend that asks for the relay counts as
-      // relayed.
+      // `release` spares relayed connections, but this early it may not be known whether members
+      // can relay. So if the previous agent relayed this VIP, the connections of every frontend
+      // that asks for the relay are spared.
       this.release(address, this.#deps.formerlyRelayed?.has(address) ? asksToRelay : undefined);
       yield;
     }
   }
 
   /**
-   * Ends a VIP's connections, except relayed ones, which the members go on serving. This host may
-   * be one of those members, and its backend needs the conntrack entry: without it, the backend
-   * would reply from its own address.
+   * Ends a VIP's connections by deleting their conntrack entries. Relayed connections are spared,
+   * because the members go on serving them wherever the VIP is. This host's backend may be serving
+   * some, and without their entries it would reply from its own address instead of the VIP.
    */
   release(
     address: string,
@@ -159,9 +159,9 @@ export class KernelDirector {
   }
 
   /**
-   * The previous plan, which decides for the backends that have no health result yet. A relayed
-   * frontend starts with all backends eligible, because each member itself knows whether it can
-   * serve.
+   * Returns the frontend's previous plan. A backend that has no health result yet stays eligible if
+   * it is in that plan. For a relayed frontend without a previous plan, all backends count as
+   * eligible, because each member passes on the connections that it cannot serve.
    */
   #planBefore(frontend: DesiredFrontend): ForwardPlan | undefined {
     const before = this.#plans.get(frontend.name);

@@ -30,7 +30,10 @@ export interface ForwardingDeps {
   readonly onRetried: RetryCountsDeps['onRetried'];
 }
 
-/** Counting runs at most this often, and takes at most 1% of the time. */
+/**
+ * Open connections are counted at most this often. If a count is slow, the pause grows to
+ * `COUNT_SHARE` times its duration, so that counting takes at most 1% of the time.
+ */
 const COUNT_EVERY_MS: Millis = 2_000;
 const COUNT_SHARE = 100;
 /**
@@ -168,9 +171,10 @@ export class Forwarding {
   }
 
   /**
-   * Waits for this backend's turn to have its connections ended. One server may fail in a thousand
-   * frontends, and each of them would scan the conntrack table at once. Resolves with false if the
-   * backend has no connections, or has recovered during the wait.
+   * Waits for this backend's turn to have its connections ended. A server that fails may be a
+   * backend of a thousand frontends, and without turns they would all scan the conntrack table at
+   * once. Resolves with false if there is nothing to end, because the backend has no connections or
+   * has recovered during the wait.
    */
   async #awaitSeverTurn(frontend: string, backend: string): Promise<boolean> {
     const pause = (): Promise<void> => sleep(this.#deps.clock, REST_MS);
@@ -244,11 +248,12 @@ export class Forwarding {
   async #declare(plans: readonly ForwardPlan[]): Promise<void> {
     const { access, forwarder } = this.#deps;
     const isRestricted = plans.some(({ allowedSources }) => allowedSources !== undefined);
-    // Without nft, rules can be removed but not changed.
+    // While the `nft` program is broken, `set` cannot work, but `clear` can still remove rules.
     if (plans.length === 0 && this.#deps.nftFault?.()) await forwarder.clear();
     else await forwarder.set(isRestricted ? await access.guard(plans) : plans);
     const [before, servedBefore] = [this.#installed, this.#serving];
-    // A relay plan with `leads: false` only accepts what other members forward.
+    // A relay plan with `leads: false` only accepts the packets that other members forward. It is
+    // not this host's data path for the frontend, so it does not count as installed.
     const leading = plans.filter(({ relay }) => relay?.leads !== false);
     this.#installed = new Set(leading.map(({ name }) => name));
     this.#serving = new Set(leading.flatMap((plan) => (plan.backends.length > 0 ? plan.name : [])));
@@ -279,7 +284,7 @@ export class Forwarding {
       const key = keyOf(frontend, backend);
       const before = this.#totals.get(key) ?? 0;
       this.#totals.set(key, total);
-      // A recreated counter starts at 0.
+      // A total that has shrunk comes from a recreated counter, so all of it is new.
       const led = total < before ? total : total - before;
       if (led > 0) this.#deps.onLed(frontend, backend, led);
       isChanged ||= led > 0 || connections !== this.connections(frontend, backend);
@@ -304,8 +309,9 @@ export class Forwarding {
     await this.recount(ENDS_LATE_MS);
     if (this.#stopped) return;
     this.#counting = null;
-    // The pause follows the shorter of the last two counts. A single slow count has probably only
-    // waited for a CPU, as on a host that is starting.
+    // The pause is proportional to the duration of a count. The shorter of the last two durations
+    // is used, because a single slow count has probably only waited for a CPU, as on a host that is
+    // starting.
     const tookMs = clock.now() - began;
     const nextMs = Math.max(COUNT_EVERY_MS, Math.min(tookMs, this.#lastCountMs) * COUNT_SHARE);
     this.#lastCountMs = tookMs;

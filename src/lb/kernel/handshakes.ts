@@ -1,12 +1,14 @@
 /**
- * Watches the handshakes of real clients on the relay, for faults that no self-test can see, such
- * as a member without a route to some client.
+ * Watches the TCP handshakes of real clients on the relay, for faults that no self-test can see,
+ * such as a member without a route to some client.
  *
- * The counters of started and completed handshakes only say when to look at individual clients. A
- * stall is a client whose SYNs one backend leaves unanswered (stalls.ts). It leads to a verdict
- * against the relay only if it persists between two successful direct connections to that backend,
- * so an overloaded or dead backend is not blamed on the data path. Only real clients can show that
- * the fault is fixed, and each attempt may fail some of them, so `auto` retries the relay rarely.
+ * When fewer handshakes complete than start, the records of individual clients are searched for a
+ * stall: a client whose SYNs one backend leaves unanswered (stalls.ts). An overloaded or dead
+ * backend causes stalls too. So the relay is blamed, which is called a verdict here, only if the
+ * stall goes on between two successful direct connections to that backend.
+ *
+ * After a verdict, `auto` tries the relay again only rarely. Only real clients can show that the
+ * fault is fixed, and if it is not, each attempt fails some of them.
  */
 
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
@@ -24,7 +26,7 @@ export interface HandshakeMonitorDeps {
   readonly connects: (target: Target) => Promise<boolean>;
   /** Whether another data path on this host could connect this client to this backend. */
   readonly fallbackHelps: (stall: Stall) => boolean;
-  /** A verdict was reached or lifted. */
+  /** The relay has been blamed for a stall, or is no longer blamed. */
   readonly onChange: () => void;
 }
 
@@ -46,8 +48,8 @@ const INSPECT_FOR_MS: Millis = 20_000;
 const FIRST_HOLD_MS: Millis = 3_600_000;
 const MAX_HOLD_MS: Millis = 24 * FIRST_HOLD_MS;
 /**
- * A verdict that does not fall back ends this long after the client's newest unanswered SYN, or
- * sooner if the client gets an answer.
+ * How long a verdict that is only reported (`fallsBack` is false) lasts after the client's newest
+ * unanswered SYN. It ends sooner if the client gets an answer.
  */
 const WARN_FOR_MS: Millis = 600_000;
 const NONE: Handshakes = { started: 0, completed: 0 };
@@ -129,8 +131,8 @@ export class HandshakeMonitor {
         this.#count(watched);
       });
       await inSlices(clock, counting);
-      // Only one frontend is inspected per poll, because under a SYN flood its details have
-      // thousands of entries.
+      // Only one frontend is inspected per poll, to bound the work: under a SYN flood, a frontend's
+      // records of clients have thousands of entries.
       const [due] = all
         .filter((each) => (each.verdict ? !each.verdict.fallsBack : now < each.inspectUntil))
         .sort((a, b) => a.inspectedAt - b.inspectedAt);
@@ -149,7 +151,8 @@ export class HandshakeMonitor {
       const before = watched.counts.get(member) ?? NONE;
       const isBehind = started - before.started > completed - before.completed;
       if (isBehind) watched.inspectUntil = clock.now() + INSPECT_FOR_MS;
-      // `started` drops when a SYN moves on to another member, which is not a counter reset.
+      // `started` also drops when a SYN moves on to another member. So a drop of `started` counts
+      // as a reset of the counters only if it reaches 0.
       const isReset = completed < before.completed || started === 0;
       counts.set(member, {
         started: isReset ? started : Math.max(started, before.started),

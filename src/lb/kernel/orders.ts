@@ -45,8 +45,8 @@ export function ordersOf(
       orders[slot]?.push(first);
       groups.get(first)?.push(slot);
     }
-    // Among the slots in which one member comes first, the next position is shared out in the same
-    // way. So if that member is unavailable, its slots are spread evenly over the others.
+    // Within the slots that have the same first member, the second position is shared out by weight
+    // too. So if the first member is unavailable, its slots are spread evenly over the others.
     for (const [first, theirs] of groups) {
       share(
         theirs,

@@ -92,9 +92,9 @@ export class KernelPaths implements HostPaths {
       const common = { clock, random, log, onChange, onCount, onLed, onRetried, nftFault };
       const forwarding = new Forwarding({ ...common, forwarder, access: this.access });
       this.#forwardings.set(forwarder.kind, forwarding);
-      // Check the kernel's support now, because that may block this thread, which later has to
-      // renew the lease. The relay is left out: its check allocates its eBPF maps, so it waits for
-      // a frontend that could use them.
+      // Check now whether the kernel supports this path. The check may block this thread, which
+      // would later delay the renewal of the lease. The relay is the exception: its check allocates
+      // eBPF maps, so it is put off until a frontend could use them.
       if (forwarder.kind !== 'relay') this.unavailable(forwarder.kind);
     }
     const { selfTest, relaySelfTest, handshakes, connects, listens } = deps;
@@ -110,8 +110,9 @@ export class KernelPaths implements HostPaths {
         : new HandshakeMonitor({
             ...common,
             source: handshakes,
-            // On the other data paths, all replies leave through this host. So a fallback helps
-            // only if the backend is on another host, and this host has a route to the client.
+            // On the other data paths, all replies leave through this host. So changing to one of
+            // them helps only if the backend that fails to answer is on another host, and if this
+            // host has a route to the client.
             fallbackHelps: ({ client, member }) =>
               selfTest.isRemote(member) && selfTest.hasRoute?.(client) !== false,
           });

@@ -130,9 +130,10 @@ export function silenceIn(
 }
 
 /**
- * The relay plan of a frontend; null if it cannot use the relay. Each member knows best whether it
- * can serve, and otherwise forwards to the next one. So other members are excluded only if they are
- * draining or do not respond at all.
+ * Returns the relay plan of a frontend, or null if it cannot use the relay. Another member gets new
+ * connections even if its backend fails this host's health check, because that member knows best
+ * whether it can serve, and passes a connection on if it cannot. It gets none if it is draining,
+ * does not respond at all, or has not passed the self-tests of the relay and the link.
  */
 export function relayPlanOf(
   { backends, relay }: DesiredFrontend,
@@ -148,20 +149,21 @@ export function relayPlanOf(
     const unproven = relay.unproven?.find((each) => each.address === address);
     const takes = isOwn ? serves : !unproven && silence === null && hasRelay;
     const fresh = takes && !draining && backend.weight > 0;
-    // A dead member is no longer offered the packets of established connections. Its clients then
-    // get a reset, where they would otherwise hang.
+    // A member that is dead, or to which the network does not pass the packets of established
+    // connections, is no longer offered those packets. Its clients then get a reset instead of
+    // hanging.
     const isDead =
       silence === 'gone' || absent.dead.has(address) || unproven?.carriesEstablished === false;
     const isBooting = !hasRelay && lost?.has(address) === true;
     const alive = isOwn || (isFamiliar(address) && !isDead && !isBooting);
     const member = { ...backend, fresh, alive };
-    // A new connection's SYN skips such a member, so the connection's later packets must not be
-    // sent to that member first.
+    // The SYNs of new connections normally skip the members that are marked `isLast` here. Later
+    // packets must then not visit those members first either, so they come last in the order.
     const isLast = absent.missed.has(address) || !hasRelay || (silence !== null && !isOwn);
     return isLast ? { ...member, isLast } : member;
   });
-  // Members that miss heartbeats get no new connections, nor does this host if its firewall blocks
-  // some clients. They are used only if no other member is left.
+  // A member is doubtful if it misses heartbeats, or if it is this host and its firewall blocks
+  // some clients. Doubtful members get new connections only if no other member can take them.
   const isDoubtful = ({ address }: RelayMember): boolean =>
     absent.missed.has(address) || (isShut && home.has(address));
   const present = members.map((each) => ({ ...each, fresh: each.fresh && !isDoubtful(each) }));

@@ -91,7 +91,10 @@ export class Refusals {
   }
 }
 
-/** With `source-hash`, a client's next SYN would go to the same backend. */
+/**
+ * Whether a refused client's next SYN can reach another backend. With `source-hash` it cannot,
+ * because a client always gets the same backend.
+ */
 function canRetry({ protocol, scheduler, backends }: ForwardPlan): boolean {
   return protocol === 'tcp' && scheduler !== 'source-hash' && backends.length > 1;
 }

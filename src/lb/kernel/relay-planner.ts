@@ -53,9 +53,9 @@ export class RelayPlanner {
     const familiar = this.#familiarOf(frontend);
     const relayed = relayPlanOf(frontend, {
       ...view,
-      // A local backend without a listening socket, such as a NodePort, is out of the relay's
-      // reach, so it is left out. This matters even while the holder uses the proxy, because the
-      // relay's rules still balance the clients on this host.
+      // The relay cannot reach a local backend that has no listening socket, such as a NodePort, so
+      // that backend is left out. This is needed even while the frontend uses the proxy, because
+      // clients that run on this host are still balanced by the relay's rules.
       plan: this.#kernel.lacksListener(name) ? withoutLocal(view) : view.plan,
       ownFirst: prefer === 'local',
       absent: this.absent,
@@ -85,9 +85,9 @@ export class RelayPlanner {
   }
 
   /**
-   * For a frontend that has stopped using the relay. Its last plan stays installed for the
-   * connections that are still open, so the kernel path must be told when a member in that plan is
-   * no longer to be tried.
+   * Keeps the last relay plan of a frontend up to date after the frontend has stopped using the
+   * relay. That plan stays installed for the connections that are still open, so the kernel path
+   * must still learn when a member in it should no longer be offered packets.
    */
   #followRetired(name: string): void {
     const plan = this.#plans.get(name);

@@ -1,7 +1,7 @@
 /**
  * Polls a forwarder's counters of refused connections that the kernel has retried (refusals.ts),
- * while any of its plans has `retries` set. The periodic count of open connections cannot read
- * these counters too: it lists the conntrack table, and so runs rarely on a busy host.
+ * while any of its plans has `retries` set. This is separate from the periodic count of open
+ * connections, which lists the conntrack table, and therefore runs too rarely on a busy host.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -56,8 +56,8 @@ export class RetryCounts {
       log.debug('lb.not-counted', { reason: describeError(error) });
     }
     const tookMs = clock.now() - began;
-    // The pause follows the shorter of the last two polls. A single slow poll has probably only
-    // waited for a CPU.
+    // The pause is proportional to the duration of a poll. The shorter of the last two durations is
+    // used, because a single slow poll has probably only waited for a CPU.
     this.#pollAfter(Math.max(POLL_MS, Math.min(tookMs, this.#lastPollMs) * POLL_SHARE));
     this.#lastPollMs = tookMs;
     for (const [frontend, count] of Object.entries(this.#counts)) {

@@ -1,12 +1,13 @@
 /**
- * Schedules the data-path self-tests and decides whether a kernel path can be trusted with
- * a frontend. Kernel paths break silently (a firewall, untracked packets, another eBPF program), so
- * trust needs a real handshake with each remote backend. It also needs the host's routes and
- * firewall to treat real clients like the synthetic one.
+ * Schedules the self-tests that decide whether a kernel data path can be trusted with a frontend. A
+ * firewall, untracked packets or another eBPF program can break such a path without any error. So a
+ * path is trusted only if a test client completes a handshake through it with each remote backend,
+ * and if the host's routes and firewall treat real clients like that test client.
  *
- * The decision does not flap. The first result counts at once. Two consecutive failures lose trust;
- * three consecutive successes restore it, after a hold time that doubles with each loss. A failure
- * counts only if a direct connection to the same backend succeeds.
+ * The first result decides at once. After that, two consecutive failures end the trust. Three
+ * consecutive successes restore it, but only after a hold time that doubles with each loss of
+ * trust, so that the decision does not flap. A failure counts only if a direct connection to the
+ * same backend succeeds; if that fails too, the fault is not in the data path.
  */
 
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
@@ -58,7 +59,7 @@ const EVERY_MS: Millis = 30_000;
 const EVERY_WITHOUT_TRUST_MS: Millis = 10_000;
 /** The interval while a streak of successes or failures is still too short to decide. */
 const NEXT_IN_STREAK_MS: Millis = 500;
-/** Rule changes come in bursts. */
+/** After a change of rules, the next round waits this long, because more changes usually follow. */
 const AFTER_CHANGE_MS: Millis = 300;
 /**
  * With a large spec, a round yields to the event loop after this many probes. A probe may be
@@ -68,14 +69,15 @@ const PROBES_PER_TURN = 16;
 const FAILURES = 2;
 const SUCCESSES = 3;
 /**
- * A member declines a test if the relay reaches it, but it accepts no new connections. All members
- * may decline for this long before that counts against a trusted path. After a firewall reload,
- * this host can see a backend recover before the backend's own host does.
+ * A member declines a test if the relay reaches the member, but the member accepts no new
+ * connections. If all members decline, a trusted path stays trusted for this long. That can be a
+ * passing state: after a firewall reload, this host may see a backend recover before the backend's
+ * own host does.
  */
 const DECLINE_GRACE_MS: Millis = 10_000;
 const FIRST_HOLD_MS: Millis = 10_000;
 const MAX_HOLD_MS: Millis = 600_000;
-/** A loss of trust stops doubling the hold time of later losses after this time. */
+/** Each loss of trust within this time doubles the hold time. Older losses are forgotten. */
 const MEMORY_MS: Millis = 3_600_000;
 
 interface TrustRecord {
@@ -93,7 +95,7 @@ interface TrustRecord {
 /** The result of one check; null if it is inconclusive. */
 type Result = {
   readonly fault: string | null;
-  /** The path works, but the member did not accept the connection. */
+  /** Set if the relay reached a member, but that member accepts no new connections. It says why. */
   readonly declined?: string;
 } | null;
 type Question = readonly [string, () => Promise<Result>, (Target | 'firewall')?];
@@ -117,7 +119,7 @@ export class SelfTests {
   readonly #remote = new Map<string, boolean>();
   #timer: { readonly at: Millis; readonly timer: Timer } | null = null;
   #running = false;
-  /** The running round may have started before the last change. */
+  /** Set if rules or routes changed during the running round, whose results may be outdated. */
   #isStale = false;
   #stopped = false;
 
@@ -334,7 +336,10 @@ export class SelfTests {
     else this.#shut.add(name);
   }
 
-  /** Results do not carry over between backends, so a new one is tested immediately. */
+  /**
+   * Whether a frontend has something that is still untested, such as a new backend. That is tested
+   * at once, because the results of other backends say nothing about it.
+   */
   #isAnyNew(): boolean {
     return this.#candidates.some(
       (candidate) =>
@@ -343,9 +348,9 @@ export class SelfTests {
   }
 
   /**
-   * Checks that a backend on this host has a listening socket. A connection is translated only once
-   * per host. So a kernel path cannot reach a local backend that is itself a DNAT rule or an eBPF
-   * service, as a NodePort or a hostPort is.
+   * Checks that a backend on this host has a listening socket. A NodePort or hostPort has none,
+   * because it is itself a DNAT rule or an eBPF service. A kernel path cannot reach such a backend:
+   * it has already translated the connection, and a host translates a connection only once.
    */
   async #checkListener(target: Target): Promise<Result> {
     const { listens, connects } = this.#deps;
@@ -360,8 +365,9 @@ export class SelfTests {
     const { selfTest, connects } = this.#deps;
     const result = await objection(selfTest.keepsOut?.(vip, path.port));
     if (result === null || !this.trust(name).works) return result;
-    // The firewall's fault counts only if a direct connection works. A firewall that reloads drops
-    // all new connections, and no other path would do better.
+    // A fault in the firewall counts against the path only if a direct connection works. If that
+    // fails too, the firewall may be reloading and dropping all new connections, and no other data
+    // path would do better.
     return (await connects(remote)) ? result : null;
   }
 
@@ -401,13 +407,17 @@ export class SelfTests {
     }
   }
 
-  /** Notes whether all members have declined, and returns whether that is still tolerated. */
+  /**
+   * Notes whether all members have refused the test's connection, and returns whether the path
+   * stays trusted for now in spite of that (see `DECLINE_GRACE_MS`).
+   */
   #awaitsMembers(name: string, haveDeclined: boolean): boolean {
     const record = this.#records.get(name);
     if (record === undefined) return false;
     const now = this.#deps.clock.now();
-    // While all other members decline, the backend on this host takes the clients. If this host has
-    // no backend that may serve, clients are being refused, so there is no time to wait.
+    // While all other members decline, the backend on this host takes the clients, so waiting does
+    // no harm. But if this host's backend cannot serve either, clients are being refused, and the
+    // declines must count at once.
     const canWait = (): boolean =>
       this.#byName.get(name)?.mayServe?.some((address) => !this.#isRemote(address)) !== false;
     const isTolerated = haveDeclined && record.trusted === true && canWait();
@@ -494,9 +504,10 @@ function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
 }
 
 /**
- * The key under which frontends share a probe. With IPVS, traffic passes the input firewall with
- * the frontend's port, so the port is part of the key. Once one backend has replied (`isPortOpen`),
- * the port is known to be open for all, and the remaining probes are shared regardless of it.
+ * Returns the key under which frontends share a probe. With IPVS, the input firewall sees the
+ * frontend's port and may block it, so each port needs a probe of its own, and is part of the key.
+ * Once one backend has replied (`isPortOpen`), the firewall is known to admit that port, so the key
+ * of the remaining probes omits it.
  */
 function pathOf({ kind, port, vip, link }: Path, isPortOpen: boolean): string {
   if (kind === 'relay') return `${kind} ${vip} ${port} ${link}`;

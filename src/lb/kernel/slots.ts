@@ -9,7 +9,10 @@ import { assert, unreachable } from '../../base/assert.ts';
 import { hashOf, scoreOf } from '../../base/rendezvous.ts';
 import type { ForwardBackend, ForwardPlan } from '../ports.ts';
 
-/** More slots would cost memory and time on each change, with no visible benefit. */
+/**
+ * The largest table. More slots would cost memory and time on each change, and would not balance
+ * noticeably better.
+ */
 const MAX_SLOTS = 4096;
 /**
  * With this many pseudorandom slots, a backend's share of clients is off by less than one

@@ -1,11 +1,13 @@
 /**
- * Finds clients that one backend fails to answer. Pure.
+ * Finds stalls: clients that one backend fails to answer. Pure.
  *
- * The ratio of completed to started handshakes proves nothing, because anyone can send SYNs. The
- * evidence here is per client: it retransmits SYNs to one backend in vain while it receives replies
- * from another. A spoofed source receives no replies, and a port scanner receives them from all.
+ * The ratio of completed to started handshakes proves nothing, because anyone can send SYNs. So a
+ * stall is a client that retransmits SYNs to one backend in vain, while another backend replies to
+ * it. That rules out a spoofed source, which receives no replies at all, and a port scanner, which
+ * receives replies from all backends.
  *
- * With `source-hash` a client reaches one backend only, so there is nothing to compare with.
+ * With `source-hash`, a client reaches only one backend, so no other backend's replies can confirm
+ * its stall.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { HandshakeDetails } from '../ports.ts';
@@ -22,7 +24,10 @@ export interface Stall {
 
 /** A stall needs this many failed connections in a row, because fewer may be packet loss. */
 const MIN_CONNECTIONS = 3;
-/** TCP first retransmits a SYN after a second; earlier repeats are duplicates. */
+/**
+ * TCP first retransmits a SYN after a second. A SYN that is repeated sooner than this is only a
+ * duplicate, and does not show that the client got no answer.
+ */
 const MIN_RETRANSMISSION_MS: Millis = 900;
 /** A SYN counts as unanswered only after this time, because the reply may still be in flight. */
 const ROUND_TRIP_MS: Millis = 300;

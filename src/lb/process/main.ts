@@ -30,13 +30,13 @@ import {
 import { startProxyThread } from './proxy-start.ts';
 
 /**
- * A connection uses two descriptors, and some hosts limit a process to 20,000. Further connections
- * are reset.
+ * The most TCP connections of this process; further ones are reset. A connection uses two file
+ * descriptors, and some hosts limit a process to 20,000.
  */
 const MAX_CONNECTIONS = 7_500;
-/** Clients of each UDP frontend: a descriptor each. */
+/** The most clients of one UDP frontend. Each uses one file descriptor. */
 const MAX_FLOWS = 2_000;
-/** Clients of each HTTP frontend: two descriptors each. */
+/** The most clients of one HTTP frontend. Each uses two file descriptors. */
 const MAX_HTTP_CLIENTS = 1_000;
 
 function main(): void {
@@ -71,8 +71,8 @@ function main(): void {
   });
   const leave = (): void => {
     balancer.close();
-    // Exit at once. A process that has lost its agent, and keeps flushing data to a dead peer,
-    // would block the port that its successor needs.
+    // Exit without flushing the connections. Flushing data to a dead peer could take long, and
+    // meanwhile this process would block the port that the next proxy process needs.
     process.exit(0);
   };
   const receive = (raw: unknown): void => {
@@ -99,8 +99,8 @@ interface Outbox {
   /** Sends a message, or drops it if the agent has left {@link MAX_PENDING} messages unread. */
   send(message: FromWorker): void;
   /**
-   * Sends reports, which are never dropped. While one message is in flight, the newest report of
-   * each frontend waits for the next.
+   * Sends reports. Unlike `send`, this does not drop them when the agent is slow to read. While one
+   * message is in flight, the newest report of each frontend is kept for the next message.
    */
   report(frontends: readonly FrontendReport[]): void;
   /** Sends the results of health checks, in the same way as {@link report}. */

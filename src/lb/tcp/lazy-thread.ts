@@ -27,8 +27,8 @@ export function lazyProxyThread(start: () => ProxyThread): ProxyThread {
       else if (message.kind === 'plan') plans.set(message.proxy, message);
       else if (message.kind === 'leave') {
         plans.delete(message.proxy);
-        // The frontend of a proxy that leaves waits for its client count to reach zero, and there
-        // is no thread to report that.
+        // After `leave`, the frontend waits until its proxy reports zero clients. No thread has
+        // been started that could report that, so the report is sent from here.
         notify({ kind: 'counts', proxy: message.proxy, counts: NO_COUNTS });
       } else if (message.kind === 'end-idle') {
         notify({

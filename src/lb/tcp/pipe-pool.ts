@@ -4,7 +4,10 @@
  */
 import type { Pipe } from './sockets.ts';
 
-/** Each slow reader occupies a pipe. Above this limit, data is copied instead. */
+/**
+ * The most pipes in use at once. A connection whose receiver is slow keeps its pipe for long. While
+ * all pipes are in use, other connections copy their data instead of splicing it.
+ */
 const MAX_PIPES = 32;
 /** Idle pipes kept for reuse. */
 const MAX_SPARE = 4;

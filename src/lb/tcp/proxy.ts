@@ -46,8 +46,9 @@ export const FINAL_CONNECT_TIMEOUT_MS: Millis = 1_500;
 /** Clients taken from one listener before other sockets have their turn. */
 const ACCEPTS_PER_TURN = 64;
 /**
- * A listener whose accept queue has not been empty for this long is overloaded, and rejects clients
- * that have waited longer. Clients that queued up during a stall of this process are still served.
+ * A listener counts as overloaded if its accept queue has not been empty for this long. It then
+ * resets the clients that have waited longer than this. A long wait alone is no reason for a reset,
+ * so clients that queued up while this process was stalled are still served.
  */
 const MAX_QUEUE_WAIT_MS: Millis = 500;
 /** How long a listener pauses when file descriptors run out. */
@@ -250,8 +251,9 @@ export class TcpProxyEngine {
   turn(maxMs: Millis): void {
     this.#poller.wait(this.#patienceMs(maxMs), (fd, tag, readiness) => {
       if (tag === LISTENER_TAG) {
-        // The descriptor is a listener or the wakeup descriptor. It may also be a listener that was
-        // closed here, which still has events while a starting child process holds a copy of it.
+        // The event is for a listener, or for the descriptor by which the main thread wakes this
+        // one. It may also be for a listener that this thread has closed: epoll goes on reporting
+        // that one while a starting child process holds a copy of it.
         this.#deps.readMessages(!this.#listeners.has(fd));
         const proxy = this.#listeners.get(fd);
         if (proxy !== undefined) this.#accept(proxy, fd);
@@ -356,7 +358,10 @@ export class TcpProxyEngine {
     proxy.queuedSince ??= this.#deps.clock.now();
   }
 
-  /** Pauses a listener that cannot accept now, because it would trigger on every iteration. */
+  /**
+   * Pauses a listener that cannot accept for lack of a resource on this host, such as file
+   * descriptors. Its clients stay queued, so without the pause it would wake the thread constantly.
+   */
   #refuse(proxy: FrontendProxy, listener: Fd, errno: number): void {
     if (!LOCAL_ERRORS.has(this.#sockets.nameOf(errno))) return;
     this.#poller.forget(listener);
@@ -415,7 +420,8 @@ export class TcpProxyEngine {
     }
     proxy.counters.connectFailures++;
     connection.tried.add(name);
-    // Report earlier successes first, so that they do not override this failure.
+    // Report the counts before the failure. A successful connection clears a backend's `suspect`
+    // flag, so earlier successes that were reported later would hide this failure.
     this.#reportProxy(proxy);
     this.#count(proxy);
     this.#deps.notify({ kind: 'failed', proxy: proxy.id, backend: name, failure });
@@ -470,7 +476,10 @@ export class TcpProxyEngine {
     this.#hear(connection, upstream, readiness);
   }
 
-  /** Sends the PROXY protocol header without waiting for data: some servers speak first. */
+  /**
+   * Sends the PROXY protocol header without waiting for the client's first data, because in some
+   * protocols the client waits for the server to speak first.
+   */
   #sendHeader({ proxy: { header }, client }: Connection, upstream: Side): Progress {
     if (header === undefined) return 'open';
     const port = this.#sockets.peerPort(client.fd);
@@ -483,9 +492,9 @@ export class TcpProxyEngine {
     if ((readiness & NEWS) !== 0) {
       this.#proceed(connection, from, (readiness & Readiness.ended) !== 0);
     }
-    // Once a side has sent its FIN, no read reports a later reset or keepalive timeout, so the
-    // event is handled here. What that side has sent must still be delivered, so the other side is
-    // closed rather than reset.
+    // Once a side has sent its FIN, reading from it no longer reports a reset or a keepalive
+    // timeout, so such a failure is handled here. The other side is closed instead of reset,
+    // because it must still receive the data that was sent before the FIN.
     if (from.readEnded && (readiness & Readiness.failed) !== 0) this.#end(connection, 'over');
   }
 

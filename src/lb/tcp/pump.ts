@@ -78,8 +78,9 @@ export function pump(resources: PumpResources, from: Side, to: Side, toTheEnd: b
     }
     moved += count;
     from.isBulky = count >= resources.buffer.length;
-    // A short read has drained the socket, and new data will trigger an event. That does not hold
-    // for a read into a pipe, which many small segments can fill before the socket is drained.
+    // A read that did not fill the buffer has drained the socket, so stop until the next event. A
+    // short read into a pipe proves no such thing, because many small segments can fill a pipe
+    // while the socket still has data.
     if (pipe === null && !from.isBulky && !toTheEnd) return 'open';
   }
   return 'open';

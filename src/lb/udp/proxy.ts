@@ -166,7 +166,10 @@ export class UdpProxy implements FrontendProxy {
     return null;
   }
 
-  /** Whether one more flow may begin. */
+  /**
+   * Returns whether one more flow may begin. At the flow limit, it makes room by ending the
+   * longest-idle flow, if that has been idle for `EVICTABLE_MS`.
+   */
   #freeCapacity(): boolean {
     if (this.#flows.size < this.#options.maxFlows) return true;
     const oldest = this.#flows.values().next().value;

@@ -12,7 +12,10 @@ import {
 import type { DesiredBackend } from '../ports.ts';
 import type { BackendReport, BackendVerdict } from './protocol.ts';
 
-/** Recreated when its address changes, because the old health no longer applies. */
+/**
+ * When a backend's address changes, this record is replaced, because the health of the old address
+ * says nothing about the new one.
+ */
 export interface Backend {
   readonly name: string;
   readonly address: string;

@@ -52,7 +52,8 @@ export class WorkerDirector {
         preferred: preferredBackends(frontend, state.home),
       };
     });
-    // Ports are left out of the comparison, because the worker chose them.
+    // The frontends' local ports are left out of the comparison. The worker chose them, so a
+    // changed port is no reason to send it a new assignment.
     const carried = assignments
       .map((each) => `${each.frontend.name} ${each.carries} ${each.preferred}`)
       .join();

@@ -1,11 +1,13 @@
 /**
- * One frontend inside a worker: its listener (always closed on a kernel path), its proxy, and the
- * health of its backends. Every change of health, spec or draining goes through `#judge`, which
- * recomputes each backend's state and eligibility, and whether the listener is open.
+ * One frontend inside a worker: its listener, its proxy, and the health of its backends. If a
+ * kernel data path carries the frontend, the listener stays closed. Every change of health, spec or
+ * draining goes through `#judge`, which recomputes each backend's state and eligibility, and
+ * whether the listener is open.
  *
  * One worker, the lead worker, derives health from probes and from the connection failures of all
- * workers. The others use its verdicts. If one of them fails to connect to a backend, it marks that
- * backend as suspect, and so tries it last, until the next verdict arrives.
+ * workers. It sends its results, the verdicts, to the other workers. If another worker fails to
+ * connect to a backend, it marks that backend as suspect, and so tries it last, until the next
+ * verdict arrives.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -53,7 +55,10 @@ export interface FrontendDeps {
   readonly listeners: ListenerSockets;
   readonly createProxy: (events: ProxyEvents) => FrontendProxy;
   readonly createProber: (check: HealthCheck) => Prober;
-  /** Whether the spec is large: changes of health that arrive together are then judged once. */
+  /**
+   * Whether the spec has many backends. If so, `#judge` runs once for several changes of health
+   * that arrive together, instead of once for each.
+   */
   readonly isLarge?: () => boolean;
   /** Whether this host has lost contact with the other members. */
   readonly isCutOff?: () => boolean;
@@ -75,8 +80,9 @@ const REOPEN_MS: Millis = 500;
 const PENALTY_MS: Millis = 5_000;
 
 /**
- * After a kernel path takes over, clients that were already steered here may still be queued, or
- * retransmit part of their handshake (RFC 6298: after 1 s, and again after 2 s).
+ * How long the listener stays open after a kernel path has taken over. Clients that were already
+ * steered to the proxy may still be queued, or may retransmit part of their handshake (RFC 6298:
+ * after 1 s, and again after 2 s).
  */
 export const ACCEPT_GRACE_MS: Millis = 4_000;
 
@@ -187,7 +193,7 @@ export class Frontend {
     for (const [backend, wallMs] of since) backend.sinceWallMs = wallMs;
   }
 
-  /** A client of another worker could not be connected. */
+  /** Takes note that another worker has failed to connect a client to this backend. */
   hear(backend: string, failure: ConnectFailure): void {
     if (this.#leads) this.#failed(backend, failure);
   }
@@ -246,8 +252,9 @@ export class Frontend {
   }
 
   /**
-   * Only the lead worker serves UDP. The kernel rehashes datagrams whenever a port's sockets
-   * change, which would move flows to other backends.
+   * Whether this worker serves clients of the frontend. All workers serve TCP, but only the lead
+   * worker serves UDP. If several shared a UDP port, the kernel would redistribute the clients
+   * whenever one of them came or went, and a client's datagrams would then reach another backend.
    */
   #shares({ protocol }: DesiredFrontend): boolean {
     return protocol === 'tcp' || this.#leads;
@@ -271,7 +278,8 @@ export class Frontend {
       if (backends.get(name) !== backend) this.#probes.stop(backend);
     }
     this.#backends = backends;
-    // Probe first: without a health check the result is immediate, so the listener stays open.
+    // Probe the new backends before `#judge` runs. If health checks are off, a probe passes at
+    // once, so `#judge` finds usable backends and does not close the listener.
     for (const backend of fresh) this.#probeNow(backend);
     this.#judge();
   }

@@ -106,12 +106,12 @@ export class Frontends {
     for (const { frontend, backends } of verdicts) this.#frontends.get(frontend)?.learn(backends);
   }
 
-  /** This worker's verdicts, for its successor. */
+  /** This worker's health results, for the worker that takes over its health checks. */
   verdicts(): readonly FrontendVerdicts[] {
     return [...this.#frontends.values()].map((frontend) => frontend.verdicts());
   }
 
-  /** A client of another worker could not be connected. */
+  /** Takes note that another worker has failed to connect a client to a backend. */
   hear({ frontend, backend, failure }: Failed): void {
     this.#frontends.get(frontend)?.hear(backend, failure);
   }

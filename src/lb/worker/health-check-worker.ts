@@ -1,9 +1,13 @@
 /**
- * The worker that only runs health checks, used while kernel data paths carry all traffic. The few
- * probes of a control plane run in the agent's own event loop, because a thread takes 15 MB. Probes
- * that could delay the renewal of the lease move to a thread, and stay there. With a large spec
- * they move on to a process, because a busy thread holds locks on the address space that the
- * agent's main thread needs too.
+ * The worker that only runs health checks, used while kernel data paths carry all traffic. Where it
+ * runs depends on the load:
+ *
+ * - The few probes of a control plane run in the agent's own event loop, which saves the 15 MB of a
+ *   thread.
+ * - If the probes could delay the renewal of the lease, the worker moves to a thread, and does not
+ *   move back.
+ * - With a large spec, it moves on to a process. A busy thread would still delay the agent's main
+ *   thread, because both need the locks of their shared address space.
  */
 
 import { InvariantViolation } from '../../base/assert.ts';
@@ -36,7 +40,8 @@ export function createHealthCheckHost(deps: HealthCheckWorkerDeps): ChildHost {
 export function isLight(frontends: readonly DesiredFrontend[]): boolean {
   let probes = 0;
   for (const { backends, healthCheck } of frontends) {
-    // CA files are reloaded periodically, and may contain hundreds of certificates.
+    // Checks that verify certificates are never light. They reload their CA files periodically, and
+    // a file may contain hundreds of certificates.
     if (healthCheck.caFile !== null || healthCheck.systemTrust) return false;
     probes += Math.max(1, backends.length) * Math.max(1, 1_000 / healthCheck.intervalMs);
   }

@@ -23,8 +23,8 @@ export interface WorkerLinkDeps {
 /** A worker that is silent for one whole tick is pinged, and is killed after another. */
 const TICK_MS: Millis = 5_000;
 /**
- * A worker is ended when it reports no clients. Any that it had not counted yet get this long to
- * finish.
+ * A worker that is no longer needed is told to exit once it reports no clients. It may have
+ * accepted some since that report, and those get this long to finish.
  */
 const REST_GRACE_MS: Millis = 60_000;
 /** The time that a draining worker gets to exit, in addition to its grace period. */

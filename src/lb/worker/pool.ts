@@ -1,11 +1,13 @@
 /**
  * The pool of worker processes. The kernel spreads new connections over them (SO_REUSEPORT). One is
- * the lead worker: it chooses the ports and runs the health checks. Its verdicts go to the others,
- * so that backends are probed only once and the next lead starts with current results.
+ * the lead worker: it chooses the ports and runs the health checks. It sends its results, the
+ * verdicts, to the others, so that backends are probed only once and the next lead starts with
+ * current results.
  *
  * There are several workers because 10,000 connections exceed some hosts' descriptor limit per
- * process. For `least-connections`, each balances its own clients, so the totals are even to within
- * one per worker; shared counts would arrive too late.
+ * process. The workers do not share their connection counts, which would arrive too late to be of
+ * use. So with `least-connections`, each worker balances only its own clients, and the backends'
+ * totals can differ by one connection per worker.
  *
  * A worker that dies loses only its own connections. If it was the lead, another takes over
  * immediately.
@@ -60,7 +62,7 @@ interface Slot {
   readonly reports: Map<string, FrontendReport>;
 }
 
-/** A worker that hangs or has just died is not waited for. */
+/** How long to wait for a worker's reply, which never comes if the worker hangs or has died. */
 const REPLY_LIMIT_MS: Millis = 1_000;
 
 export class WorkerPool {
@@ -115,7 +117,10 @@ export class WorkerPool {
     return (this.#resting ?? this.#slots[0])?.link.start() ?? false;
   }
 
-  /** Sends to every running worker. If there is none, `onStart` will prompt a resend. */
+  /**
+   * Sends the message to every running worker. If none is running, the message is dropped; the
+   * caller sends its configuration again when `onStart` is called.
+   */
   send(message: Exclude<ToWorker, { kind: 'assign' }>): void {
     for (const { link } of this.#all()) link.send(message);
   }
@@ -142,8 +147,9 @@ export class WorkerPool {
     this.#idle?.cancel();
     this.#idle = null;
     if (this.#successor !== null && this.#successor === this.#resting) this.#letGo(this.#successor);
-    // The health-check worker must hand the lead to a proxy worker. One that was due to exit but
-    // still has clients can be reused for that.
+    // A proxy is needed again, so the health-check worker must hand the lead to a proxy worker. If
+    // a proxy worker is still running, because its last clients have kept it from exiting, that
+    // worker becomes the next lead.
     const able = this.#slots.find(({ alive }) => alive);
     if (able !== undefined && this.#leader === this.#resting && this.#successor === null) {
       this.#successor = able;
@@ -336,8 +342,9 @@ export class WorkerPool {
     if (this.#successor === slot) this.#successor = null;
     const successor = this.#all().find(({ alive }) => alive) ?? null;
     if (successor === null) {
-      // No worker is left. The pool's last report included all counts so far, and the controller
-      // keeps those on `onLoss`, so the pool's own counts restart from zero.
+      // No worker is left, so the pool's counts restart from zero. Nothing is lost by that: the
+      // pool's last report included all counts so far, and on `onLoss` the controller adds them to
+      // its totals.
       this.#leader = null;
       this.#pacedReport.cancel();
       this.#forgetCounts();

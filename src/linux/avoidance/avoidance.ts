@@ -86,10 +86,11 @@ export class Avoidance {
   }
 
   /**
-   * Deletes the conntrack entries that would keep sending a client to a dead endpoint. An
-   * unanswered entry would do so with every retransmission, and the entry of a finished UDP query
-   * with the next query from the same port. A UDP stream keeps its entry like an established
-   * connection, except for DNS, whose servers keep no state.
+   * Deletes the conntrack entries that would keep sending a client to a dead endpoint. There are
+   * two kinds: an unanswered entry misdirects every retransmission, and the entry of a finished UDP
+   * query misdirects the next query from the same port. The entry of an ongoing UDP stream is kept,
+   * like that of an established connection. DNS streams are the exception, because any DNS server
+   * can answer the next query.
    */
   async #forget({ steered, avoided }: Rules): Promise<void> {
     const covered = [...steered, ...avoided];

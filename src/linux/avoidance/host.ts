@@ -18,8 +18,9 @@ const SOCKET_TYPE = 2 | 0x80000;
 const SO_NETNS_COOKIE = 71;
 
 /**
- * An ID that changes when this host reboots. It includes the network namespace, because a node in a
- * container reboots without its kernel.
+ * An ID that changes when this host reboots. It combines the kernel's boot ID with an ID of the
+ * network namespace, because a node that runs in a container restarts with a new namespace while
+ * the kernel keeps running.
  */
 export function readBootId(): string {
   const cookie = Buffer.alloc(8);
@@ -44,7 +45,8 @@ export function removeAvoidance(): string[] {
 export function proxyKind(): { kind: 'rules' | 'ipvs' | 'none'; hasCilium: boolean } {
   const hasCilium = interfaceIndex('cilium_host') !== 0;
   if (hasKubeIpvsDevice()) return { kind: 'ipvs', hasCilium };
-  // kube-router, which has NAT rules too, binds the addresses of its IPVS services to this device.
+  // kube-router binds the addresses of its IPVS services to this device. It is checked for first,
+  // because it also has NAT rules, which the check below would take for kube-proxy's.
   if (interfaceIndex('kube-dummy-if') !== 0) return { kind: 'none', hasCilium };
   const hasRules =
     (['ip', 'ip6'] as const).some(

@@ -34,13 +34,14 @@ export async function endOutdated(
     isRedirected(it, addresses) && !byAddress.get(it.to.address)?.some((rule) => permits(rule, it));
   for (const family of new Set([...addresses].map((it) => (it.includes(':') ? 6 : 4)))) {
     const outdated = await conntrack.find(family, 'translated', isOutdated);
-    // These connections go to an address that has no redirect any more. The table resets them only
-    // while they still have their conntrack entries, so they are nudged first. Afterwards, there
-    // may be no pod at that address to send a reset.
+    // These connections go to an address that has no redirect any more, and that may have no pod to
+    // send a reset. Our nftables table resets them instead, but only while they have their
+    // conntrack entries. So their clients are made to send a packet before the entries are deleted.
     await nudgeInTurns(outdated.filter(({ to }) => !byAddress.has(to.address)));
     await conntrack.drop(outdated);
-    // These connections go to an address that is still redirected. Without their entries, their
-    // next packet reaches a pod that does not know them, and resets them.
+    // These connections go to an address that is still redirected. Their entries are gone now, so a
+    // client's next packet reaches a live pod that does not know the connection, and that pod sends
+    // the reset.
     await nudgeInTurns(outdated.filter(({ to }) => byAddress.has(to.address)));
   }
 }

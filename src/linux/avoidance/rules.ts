@@ -1,17 +1,19 @@
 /**
- * The nftables table that exists while a node is dead, and keeps connections away from its pods.
- * Pure.
+ * The nftables table that exists while a node is dead, and keeps connections away from that node's
+ * pods. Pure.
  *
- * Its NAT chain steers new connections to live pods. That chain comes before kube-proxy's, and the
- * first chain that translates a connection wins. The packet of a connection that is left to
- * kube-proxy is dropped if kube-proxy chooses a dead endpoint. That leaves no conntrack entry, so
- * kube-proxy chooses again when the client retransmits.
+ * The table's NAT chain steers new connections to live pods. It comes before kube-proxy's chain,
+ * and the first chain that translates a connection wins.
+ *
+ * Some new connections are left to kube-proxy instead. If kube-proxy chooses a dead endpoint for
+ * one, the table drops the packet. That leaves no conntrack entry, so kube-proxy chooses again when
+ * the client retransmits.
  *
  * An open connection to a dead pod is recognized by its conntrack entry, and is ended by a `reject`
  * before DNAT.
  *
- * A *redirect* is a rule that steers an ingress controller's connections from a dead pod's own
- * address, instead of a Service's, to a live pod.
+ * An ingress controller connects to a pod's own address instead of a Service's. A *redirect* is a
+ * rule that steers such connections from a dead pod to a live one.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -35,8 +37,9 @@ const AFTER_DNAT = -90;
 /** After kube-proxy's masquerading (100), which must see its mark in order to clear it. */
 const AFTER_SNAT = 105;
 /**
- * The table's rules apply only while this set has its elements. Those expire unless the agent
- * renews them.
+ * The name of the set that switches the table on. The rules apply only while the set has its
+ * elements, and those expire unless the agent renews them. So the table stops acting if the agent
+ * dies.
  */
 export const ACTIVE_SET = 'active';
 const isActive = `meta l4proto @${ACTIVE_SET}`;
@@ -58,8 +61,8 @@ export function* avoidScript(
 ): Work<string> {
   const check = [
     `ct status & (dnat | confirmed) == dnat ${isActive} jump drops`,
-    // Reset new connections to a dead pod's own address. This is checked after DNAT, so that an
-    // ingress controller's connections are redirected to a live pod instead.
+    // Reset new connections to a dead pod's own address. This rule comes after DNAT, so it spares
+    // an ingress controller's connections, which have been redirected to a live pod by then.
     ...families.map(
       ({ ip }) => `ct state new ct status & dnat == 0 ${ip} daddr @pods_${ip} ${isActive} ${reset}`,
     ),
@@ -141,8 +144,8 @@ function* steering({ steered, hairpins }: Rules): Work<string[]> {
 }
 
 /**
- * Rules that pick one of the targets, each with the same probability. They are used because rules
- * load much faster than one map for each Service would.
+ * Returns a series of rules that picks one of the targets, each with the same probability. A map
+ * for each Service could do the same, but nft loads rules much faster than maps.
  */
 function choice(protocol: string, targets: readonly Target[]): string[] {
   return targets.map(({ address, port }, at) => {
@@ -173,9 +176,9 @@ function drops({ avoided }: Rules): string[] {
 function resets({ resetPods, resetHosts }: Rules): string[] {
   const rejects = families.flatMap(({ ip }) => [
     `ct reply ${ip} saddr @pods_${ip} ${reset}`,
-    // Reset connections that a Service has sent to the dead node's own address. They are recognized
-    // by their different original destination, because IPVS translates without setting the status
-    // `dnat`.
+    // Reset the connections that a Service has sent to the dead node's own address: their replies
+    // come from that address, but their original destination is another. The status `dnat` cannot
+    // identify them, because IPVS translates without setting it.
     `ct reply ${ip} saddr @hosts_${ip} ct original ${ip} daddr != @hosts_${ip} ${reset}`,
   ]);
   // SYNs are not reset. Even if the dead pod is a Service's last endpoint, a new connection may
@@ -190,7 +193,10 @@ function resets({ resetPods, resetHosts }: Rules): string[] {
   ];
 }
 
-/** Rejects what conntrack still translates after its redirect has ended or expired. */
+/**
+ * Returns the chain that rejects redirected connections once their redirect has ended or expired.
+ * Conntrack would otherwise go on sending them to the substitute pod.
+ */
 function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
   if (redirected.length === 0) return [chain('redirects', [])];
   const current = [...redirectedAddresses(rules)];
@@ -206,8 +212,9 @@ function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
     ]),
     chain('redirected', [
       ...admissions,
-      // The rules are repeated, because one lookup during a renewal of the set `active` can miss
-      // both the old element and the new one.
+      // The rules that accept packets appear a second time. While the set `active` is being
+      // renewed, one lookup can miss both the old element and the new one, and without a second
+      // lookup a valid connection would be rejected.
       ...admissions,
       reset,
       'counter reject',

@@ -3,13 +3,14 @@
  * program that returns TC_ACT_OK, as a CNI's does, hides the frame from every later one.
  *
  * The program is attached twice: to the TCX hook (Linux 6.6), which runs first, and as a filter of
- * the clsact qdisc. Both outlive the agent. Without CAP_SYS_ADMIN, the kernel shows only the ids of
- * TCX programs. So a later agent recognizes ours by the name of the clsact filter with the same
- * program or, if that has been deleted, by program-ids.ts.
+ * the clsact qdisc. Both outlive the agent, so a later agent must recognize them. Without
+ * CAP_SYS_ADMIN, the kernel shows only the id of a TCX program. That program is ours if a clsact
+ * filter with one of our names has the same id, or if program-ids.ts has recorded the id.
  *
- * Programs are inserted at the front, so the relay may precede the fence until the fence is next
- * armed. That is safe because the relay checks the lease itself, and returns TC_ACT_OK only for the
- * clients' packets that it has redirected (redirect.h), or that its rules are about to reject.
+ * Each program is inserted at the front, so our relay program may precede our fence until the fence
+ * is next armed. That does not weaken the fence. The relay checks the lease itself, and hides only
+ * two kinds of packet from the fence: clients' packets that it has redirected (redirect.h), and
+ * those that its nftables rules are about to reject.
  *
  * Changing a TCX chain is slow. So a running agent defers such a change (tcx-pacing.ts) wherever
  * the clsact filter does the job until then.
@@ -55,7 +56,10 @@ export class Attachment {
   readonly hasTcx: boolean;
   readonly #options: AttachmentOptions;
   readonly #socket: NetlinkSocket;
-  /** A TCX program cannot be moved. To reorder without a gap, a second copy replaces the first. */
+  /**
+   * The loaded copies of the program. TCX cannot move a program within its chain. So to get back to
+   * the front without a gap, a second copy is attached there before the first is detached.
+   */
   readonly #copies: Program[] = [];
   /** The TCX changes that have been deferred, by interface index. */
   readonly #deferred = new Map<number, { readonly isAttach: boolean; readonly timer: Timer }>();
@@ -111,8 +115,9 @@ export class Attachment {
   }
 
   /**
-   * Attaches only the clsact filter, and returns whether that will do until TCX is changed later.
-   * False if TCX needs no change, or needs one that cannot wait.
+   * Attaches only the clsact filter. Returns true if TCX needs a change too, and that change can be
+   * deferred because the filter does the job meanwhile. Returns false if there is nothing to defer:
+   * TCX is already right, or must be changed at once.
    */
   #attachFilterOnly(index: number): boolean {
     const { filter, direction } = this.#options;
@@ -122,7 +127,8 @@ export class Attachment {
     const filters = listFilters(this.#socket, { index, direction });
     const isFormer = (id: number): boolean => !this.#isCopy(id) && belongsTo([filter], id, filters);
     if (this.#copyInPlace(chain, filters) !== undefined || chain.some(isFormer)) return false;
-    // The filter must name the copy that is in the chain, for a later agent to recognize it.
+    // The filter must use the copy of the program that is in the TCX chain, because a later agent
+    // recognizes that TCX program by the filter with the same id.
     const program = this.#copies.find(({ id }) => chain.includes(id)) ?? this.#copies[0];
     try {
       putFilter(this.#socket, { index, direction }, defined(program, 'a program').fd, filter);
@@ -201,7 +207,10 @@ export class Attachment {
     );
   }
 
-  /** Whether a foreign filter has the first priority, and is of a kind that cannot share it. */
+  /**
+   * Whether a foreign clsact filter keeps ours from running first: it has the first priority, and
+   * is of a kind that cannot share a priority with ours.
+   */
   isOutranked(index: number): boolean {
     const filters = listFilters(this.#socket, { index, direction: this.#options.direction });
     const own = filters.find(({ id }) => this.#isCopy(id));

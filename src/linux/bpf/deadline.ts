@@ -5,8 +5,9 @@ import { monotonicNow, rawNow } from '../process/clock.ts';
 import { preparedUpdate } from './syscall.ts';
 
 /**
- * The kernel's deadline counts CLOCK_MONOTONIC, which a time daemon may slew against the agent's
- * clock (chrony by 8 %), so only this fraction of the remaining time is used.
+ * The eBPF programs compare the deadline with CLOCK_MONOTONIC. A time daemon may make that clock
+ * run slower than the agent's (chrony by 8 %), and the deadline would then pass too late. So the
+ * programs are given only this fraction of the remaining time.
  */
 const SLEW_FACTOR = 0.9;
 

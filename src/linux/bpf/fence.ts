@@ -41,8 +41,8 @@ import {
 } from './syscall.ts';
 
 /**
- * Leaves room for several times the largest spec, because old VIPs stay fenced until they have been
- * removed.
+ * The most VIPs that the fence can know. That is several times the VIPs of the largest spec,
+ * because after a change of the spec, the old VIPs stay fenced until they have been removed.
  */
 const VIPS_MAX = 4_096;
 /** The most MACs that the fence can know, for all members on all links that carry VIPs. */
@@ -178,7 +178,10 @@ export class EbpfFence implements HostFence {
     return this.#everywhere((attachment, index) => attachment.runsFirst(index));
   }
 
-  /** In how many hooks (TCX, clsact) the fence runs first. Stops counting at `enough`. */
+  /**
+   * Returns in how many of the two hooks, TCX and clsact, the fence runs before all foreign
+   * programs. Stops counting at `enough`.
+   */
   lines(enough: number): number {
     const tcx = this.#hasTcx && this.#everywhere((each, index) => each.isFirstInTcx(index)) ? 1 : 0;
     if (tcx >= enough) return tcx;

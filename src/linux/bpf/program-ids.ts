@@ -43,7 +43,8 @@ export function recordProgramIds(dataDir: string, onError: (error: unknown) => v
   } catch (error) {
     onError(error);
   }
-  // The file is written in the background, because this thread also renews the lease.
+  // The file is written in the background, so that a slow disk cannot delay this thread's renewal
+  // of the lease.
   record = (id, name) => void appendFile(path, lineOf(id, name), { mode: 0o600 }).catch(onError);
 }
 

@@ -97,9 +97,9 @@ export function createSocketSteering(): SocketSteering {
 }
 
 /**
- * Registers a listener for connections that are steered to `port`. The kernel removes it only when
- * it is closed. So a listener that merely stops listening must be unregistered, or it would shadow
- * the other listeners.
+ * Registers a listener for connections that are steered to `port`. The kernel drops the
+ * registration only when the socket is closed. So a socket that merely stops listening must be
+ * unregistered, or it would hide the port's other listeners from the steering program.
  * @returns a function that unregisters the listener; null if no slot is free. In that case the
  *   listener still gets clients, because SO_REUSEPORT spreads them over all sockets of the port.
  * @throws KernelError

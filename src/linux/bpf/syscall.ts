@@ -116,8 +116,8 @@ export function createMap(shape: MapShape): number {
 }
 
 /**
- * A prepared "store this value under this key": the caller writes into `value`, and calling it
- * costs one system call and no garbage.
+ * Returns a function that stores the current contents of `value` under `key`. The arguments of the
+ * system call are prepared once, so calling the function allocates no memory.
  */
 export function preparedUpdate(map: number, key: Uint8Array, value: Uint8Array): () => void {
   const attributes = mapAttributes(map, key, value);
@@ -255,7 +255,8 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
   try {
     return loadProgram(attributes, keep);
   } catch (error) {
-    // Retry with the verifier's log, which is too slow to enable on every load.
+    // Load the program again with the verifier's log turned on, to learn why it was refused. The
+    // log is too slow to turn on for every load.
     if (!(error instanceof KernelError) || error.errno === Errno.EPERM) throw error;
     const log = Buffer.alloc(VERIFIER_LOG_BYTES);
     keep.push(log);
@@ -431,8 +432,9 @@ function mapAttributes(map: number, key: Uint8Array, value: Uint8Array): Buffer 
 }
 
 /**
- * The verifier aborts with EAGAIN if a signal is pending (kernel/bpf/verifier.c). Signals are
- * therefore blocked, because on a slow machine they may arrive faster than it can finish.
+ * Loads a program with signals blocked. The verifier aborts with EAGAIN if a signal is pending
+ * (kernel/bpf/verifier.c). Retrying alone would not do, because on a slow machine a signal may
+ * interrupt every attempt.
  */
 function loadProgram(attributes: Buffer, keep: readonly Uint8Array[]): number {
   for (let attempt = 1; ; attempt++) {

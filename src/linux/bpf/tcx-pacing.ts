@@ -1,15 +1,16 @@
 /**
- * Spaces out changes of TCX chains in a running agent. In each change, most kernels wait tens of
- * milliseconds for an RCU grace period, and hold the RTNL lock meanwhile. Making the changes on
+ * Spaces out the changes of TCX chains, the lists of eBPF programs on an interface, so that a
+ * series of changes cannot delay the renewal of the lease. In each change, most kernels wait tens
+ * of milliseconds for an RCU grace period, and hold the RTNL lock meanwhile. Making the changes on
  * another thread would not help, because the main thread needs that lock too, to check the fence at
- * each renewal of the lease.
+ * each renewal.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { queueLater } from '../../base/slices.ts';
 
 /**
  * The pause between two changes. It is longer than a heartbeat interval of the timing profile
- * `lan`.
+ * `lan`, so that a heartbeat fits in between.
  */
 const PAUSE_MS: Millis = 100;
 

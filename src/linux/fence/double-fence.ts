@@ -1,10 +1,11 @@
 /**
- * Runs the eBPF and nftables fences together, because other software can disable either one:
- * `nft flush ruleset` removes the rules, and an earlier tc program bypasses ours. A frame must
- * pass both, so either one still closes on time.
+ * Runs the eBPF and nftables fences together, because other software can disable either one: `nft
+ * flush ruleset` removes the rules, and an earlier tc program bypasses ours. A frame must pass both
+ * fences, so one that works is enough to block the VIPs at the deadline.
  *
- * There are three lines of defence: TCX, clsact and nftables. If two remain, the third is restored.
- * If a loss leaves fewer than two, the VIPs are released first.
+ * The eBPF fence is attached to two hooks, which makes three lines of defense: TCX, clsact and
+ * nftables. If one is lost and two remain, it is restored while the VIPs stay up. If fewer than two
+ * remain, the VIPs are released before the fence is restored.
  */
 import { Backoff, type BackoffOptions } from '../../base/backoff.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -17,13 +18,20 @@ import { rawNow } from '../process/clock.ts';
 import { type Gap, gapOf } from './guard-gap.ts';
 import type { HostFence, Relayed } from './host-fence.ts';
 
-/** Where the host supports more than one line of defense, a single one is not trusted alone. */
+/**
+ * The fence counts as intact with this many lines of defense. Fewer suffice only if the host has
+ * not provided more since the fence was last armed.
+ */
 const LINES_WANTED = 2;
-/** nftables is retried with backoff, because a firewall may only be reloading. */
+/**
+ * After a failure, the nftables fence is tried again with this backoff, because the cause may be
+ * temporary, such as a firewall reload.
+ */
 const RETRY: BackoffOptions = { firstMs: 1_000, maxMs: 300_000 };
 /**
- * The nftables fence is renewed by a datagram. A single renewal may expire before it is checked,
- * but this many missed in a row mean that something drops the datagrams.
+ * The agent renews the nftables fence by sending a datagram, and then checks that the fence is
+ * open. One check may fail just because the renewal has already expired. This many failures in a
+ * row mean that something drops the datagrams.
  */
 const RENEWALS_MISSED_MAX = 3;
 
@@ -170,7 +178,8 @@ export class DoubleFence implements HostFence {
   #count(): number {
     const nft = this.#nftError === null && this.#nft.intact() ? 1 : 0;
     const ebpf = this.#ebpf.lines(LINES_WANTED - nft);
-    // At least one line must cover egress.
+    // If the nftables fence filters only incoming frames, it does not count without the eBPF fence,
+    // because nothing would block outgoing frames.
     return ebpf === 0 && this.#nft.ingressOnly ? 0 : nft + ebpf;
   }
 
@@ -178,7 +187,8 @@ export class DoubleFence implements HostFence {
     const [vips, elsewhere] = this.#places;
     if (!this.#nft.arm(vips, elsewhere, () => this.#ebpf.suffices(vips))) return;
     this.#renewalsMissed = 0;
-    // Restored rules start closed, and the next renewal may be a heartbeat away.
+    // Restored rules start closed, and would block the VIPs until the next renewal, which may be a
+    // heartbeat away. So open them now, until the current deadline.
     if (this.#deadline !== null) this.#nft.open(this.#deadline);
   }
 
@@ -201,7 +211,8 @@ export class DoubleFence implements HostFence {
     if (now < this.#retryAt) return false;
     this.#retry.next();
     this.#retryAt = now + this.#retry.delayMs;
-    // If its renewals cannot be sent, arming it would only block the VIPs.
+    // While the agent cannot send renewal datagrams, the nftables fence would never open, so
+    // installing it would only block the VIPs.
     if (!this.#nft.maySend()) return false;
     this.#nftError = null;
     return true;

@@ -28,9 +28,10 @@ export function fenceRenewer({ cells, socket }: FenceHandles): (deadline: Millis
     try {
       const before = rawNow();
       nft.open(deadline);
-      // The nftables timeout is relative, so if this thread paused before sending it, the fence
-      // stays open too long. Send it again, because the main thread may be hung and would not
-      // correct that.
+      // The nftables fence is renewed with a duration, not a deadline. If this thread paused
+      // between computing and sending that duration, the fence would stay open past the deadline.
+      // So after a pause, renew it again. The main thread cannot be relied on to correct it,
+      // because it may be hung.
       if (rawNow() - before > PAUSE_MS) nft.open(deadline);
     } catch (error) {
       // A firewall blocks the renewal datagram. The main thread finds that out with its next

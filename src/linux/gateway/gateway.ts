@@ -84,8 +84,8 @@ export class LinuxGateways implements GatewayKernel {
 
   /**
    * Writes the table that clears the sender address of ARP requests (rules.ts), if the kernel
-   * supports it. Only a gateway that filters ARP by sender needs the table. Without it, such a
-   * gateway is reported as not answering.
+   * supports that table. Only a gateway that filters ARP by sender needs it. So missing support is
+   * no error here: if the gateway does filter, it is later reported as not answering.
    */
   async #writeArp(routes: readonly GatewayRoute[]): Promise<void> {
     try {
@@ -109,7 +109,8 @@ function admitRoutedClients({ interface: link, gateway, isNodeLink }: GatewayRou
     ['all', link].some((each) => readSetting(`net/ipv4/conf/${each}/${name}`) !== '0');
   if (!isOn('rp_filter')) return;
   if (!isOn('src_valid_mark')) changeSetting(`net/ipv4/conf/${link}/src_valid_mark`, '1');
-  // If pods are reached over the same link, no routing rule can tell a request from its
-  // reverse-path check, so the filter must be loose.
+  // Our routing rules tell a client's request from the kernel's reverse-path check of it by their
+  // input interfaces. If pods are reached over the gateway's link, those interfaces are the same,
+  // so `rp_filter` must be loose instead.
   if (isNodeLink) setLooseRpFilter([{ address: gateway, interface: link }]);
 }

@@ -13,8 +13,8 @@ const MAIN_PRIORITY = 32_766;
 /** A pool's routing table has this number plus the pool's slot (marks.ts). */
 export const FIRST_TABLE = 18_500;
 /**
- * Our rules and routes claim this protocol, because systemd-networkd removes those of any other
- * protocol when it reconfigures a link.
+ * Our rules and routes are labeled as created by the kernel. When systemd-networkd reconfigures a
+ * link, it removes the rules and routes that have any other `protocol`.
  */
 export const RTPROT_KERNEL = 2;
 const RT_TABLE_MAIN = 254;
@@ -46,14 +46,15 @@ export function rulesOf(route: GatewayRoute, foreign: readonly ListedRule[]): Ro
   return [
     // This rule does nothing. It only gives the `goto` of the next rule a target.
     rule(3, null, {}),
-    // A request that arrives on the pool's interface skips the pool's table. Its reverse-path check
-    // has the pod's interface as `iif`, so that check does reach the table, by the next rule.
+    // A client's request must be routed to its pod as usual, so this rule makes it skip the pool's
+    // table. The kernel's reverse-path check of that request must use the pool's table, though. The
+    // check has the pod's interface as `iif`, so it misses this rule and matches the next.
     rule(0, 'request', { iif: route.interface, goto: LAST_PRIORITY }),
     rule(2, 'request', { table }),
     rule(1, 'reply', { table }),
-    // Traffic that pods send out still follows all of the host's routes, such as those in a VPN's
-    // table, except default routes. So the other programs' rules are copied ahead of the pool's
-    // table.
+    // For traffic that pods send out, the pool's gateway replaces only the default routes. All
+    // other routes, such as those in a VPN's table, must still apply. So the rules that lead to
+    // other programs' tables are copied ahead of the rule for the pool's table.
     ...skipped
       .slice(0, MAX_COPIES)
       .map(({ from, to, iif, table, skipsDefaultRoute }) =>

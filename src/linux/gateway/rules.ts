@@ -24,14 +24,20 @@ export const GATEWAY_TABLE = `${TABLE}_gateway`;
 /** After conntrack (-200), and before DNAT (-100) and the reverse-path checks of firewalls. */
 const REQUEST_PRIORITY = -190;
 /**
- * After the firewalls' reverse-path checks. With the mark set, those would look for the route to
- * the pod in the pool's table.
+ * Replies are marked after the firewalls' reverse-path checks. With the mark set, such a check
+ * would look for the route back to the pod in the pool's table, which is the wrong table for it.
  */
 const REPLY_PRIORITY = 1_000;
-/** The mark is removed before IPVS, which routes a request again. */
+/**
+ * The mark is removed before IPVS sees a request, because IPVS routes the request again, and the
+ * mark would affect that route.
+ */
 const INPUT_PRIORITY = -190;
 const OUTPUT_PRIORITY = -140;
-/** The mark is removed before a tunnel, whose outer packet would otherwise be routed by it. */
+/**
+ * The mark is removed before a packet enters a tunnel. The tunnel's outer packet would otherwise
+ * inherit the mark, and be routed by the pool's table.
+ */
 const POSTROUTING_PRIORITY = -190;
 
 type Chain = readonly [name: string, hook: string, rules: readonly string[]];
@@ -65,8 +71,9 @@ function marking(routes: readonly GatewayRoute[]): readonly Chain[] {
       'record',
       '',
       [
-        // The members' own probe of a Service does not come through the gateway, which would drop a
-        // reply whose request it has not seen. So the probe's connection gets no conntrack mark.
+        // The members' own probe of a Service does not come through the gateway. Its reply must not
+        // leave through the gateway either, which would drop a reply whose request it has not seen.
+        // So the probe's connection gets no conntrack mark.
         `ip ttl ${PROBE_TTL} ${isProbe} accept`,
         `ip6 hoplimit ${PROBE_TTL} ${isProbe} accept`,
         `ct direction original ct mark set ct mark | ${bit}`,
@@ -121,8 +128,9 @@ function lacksIpv4({ family, hasAddress }: GatewayRoute): boolean {
 }
 
 /**
- * On a link without an address, Linux sends ARP requests from the address of another link, and
- * routers that filter sources ignore them. They answer a request without a sender (RFC 5227).
+ * Returns the chains that clear the sender address of ARP requests on links without an IPv4
+ * address. On such a link, Linux would use the address of another link, and routers that filter
+ * sources ignore those requests. They do answer a request without a sender (RFC 5227).
  */
 function arpChains(routes: readonly GatewayRoute[]): readonly Chain[] {
   const links = new Set(routes.filter(lacksIpv4).map((route) => nftInterface(route.interface)));

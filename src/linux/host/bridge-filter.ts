@@ -31,9 +31,10 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
 }
 
 /**
- * Like {@link bridgeInTheWay}, but for the pods on other nodes. It looks at an IPv4 subnet that is
- * routed through one of `nodes`, as a node's pod subnet is. If the nodes are known only by IPv6
- * addresses, any gateway but that of a default route counts as a node.
+ * Like {@link bridgeInTheWay}, but for the pods on other nodes. To find the link that leads to
+ * those pods, it takes an IPv4 route whose gateway is one of `nodes`, as the route to a node's pod
+ * subnet is. If `nodes` has only IPv6 addresses, they cannot be compared with the gateways, so any
+ * route with a gateway is taken, except a default route.
  */
 export function bridgeBeforePods(nodes: readonly string[]): string | null {
   const dotted = (hex = ''): string => Buffer.from(hex, 'hex').reverse().join('.');

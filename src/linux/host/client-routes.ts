@@ -37,8 +37,8 @@ const RTA_IIF = 3;
 /** The errors of a route lookup that `rp_filter` rejects: EXDEV, or EINVAL in newer kernels. */
 const REFUSALS_OF_RP_FILTER: readonly number[] = [18, Errno.EINVAL];
 /**
- * At most this many routes are checked in each table that a rule selects by source address. Only a
- * router has larger tables.
+ * At most this many routes are checked in each table that a rule selects by source address. The
+ * limit is rarely reached, because only routers have larger tables.
  */
 const ROUTES_MAX = 64;
 const BACKENDS_PER_TURN = 16;
@@ -138,7 +138,8 @@ function passesOn(link: string): boolean {
   try {
     return readFileSync(`/proc/sys/net/ipv4/conf/${link}/forwarding`, 'utf8').trim() !== '0';
   } catch {
-    // The link has just gone.
+    // The setting cannot be read if the link has just been removed. That is not reported as a
+    // fault.
     return true;
   }
 }

@@ -13,7 +13,10 @@ interface Message {
 const POLL_EVERY_MS = 250;
 /** A message may be this much overdue before the connection counts as failed. */
 const LATE_MS = 1_500;
-/** Reconnect backoff. The first delay is long enough for a VIP to move. */
+/**
+ * The first and the longest wait before the page reconnects. The first wait is long enough for a
+ * VIP to move to another host, in case the page was opened through that VIP.
+ */
 const FIRST_WAIT_MS = 500;
 const LONGEST_WAIT_MS = 8_000;
 
@@ -56,7 +59,7 @@ function fail(): void {
 function poll(): void {
   const isDue = performance.now() > dueAt;
   if (document.hidden) {
-    // A hidden page makes no requests.
+    // While the browser's tab is hidden, the page closes its connection to the agent.
     source?.close();
     source = null;
     dueAt = 0;

@@ -11,7 +11,7 @@ import { worstFirst } from './worst-first.ts';
 const MAX_VIPS = 32;
 
 export function addresses({ document, wallNowMs }: Shown): Html | null {
-  // The summary already covers a single VIP.
+  // A single VIP needs no table, because the summary at the top of the page describes it.
   if (document.vips.length < 2) return null;
   const { shown, rest } = worstFirst(document.vips, MAX_VIPS, isHealthy);
   const rows = shown.map((vip) => {

@@ -77,7 +77,7 @@ function nextSteps({ warnings, verdict }: StatusDocument): Html | null {
     <ul>${warnings.map((line) => html`<li>${withCommands(line)}</li>`)}</ul>`;
 }
 
-/** Messages mark commands with backticks. */
+/** Renders the parts of a sentence that stand between backticks as commands. */
 function withCommands(sentence: string): readonly Html[] {
   return sentence
     .split('`')

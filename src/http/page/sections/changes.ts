@@ -24,7 +24,10 @@ export function changes({ document, wallNowMs }: Shown): Html | null {
     </section>`;
 }
 
-/** All VIPs move together but are reported separately, so merge their transitions. */
+/**
+ * Merges the entries that describe the same move. All control-plane VIPs move together, but the
+ * status lists the move once for each VIP.
+ */
 function together(all: readonly TransitionStatus[]): readonly TransitionStatus[] {
   return all.filter(({ at, from, to }, index) => {
     const before = all[index - 1];

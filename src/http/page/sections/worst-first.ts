@@ -1,6 +1,9 @@
 /** Shortens a long list to what a reader needs first. */
 
-/** Returns all items if they fit. Otherwise unhealthy items come first. */
+/**
+ * Returns all items if there are at most `capacity`. A longer list is cut to that length, after its
+ * unhealthy items have been moved to the front.
+ */
 export function worstFirst<T>(
   all: readonly T[],
   capacity: number,
