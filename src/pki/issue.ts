@@ -22,7 +22,10 @@ import { backdateMs, CA_LIFE_MS, NODE_LIFE_MS } from './validity.ts';
 
 export { backdateMs, CA_LIFE_MS, NODE_LIFE_MS };
 
-/** The size limit for a certificate request. One with the longest endorsement chain has 6 KB. */
+/**
+ * The size limit for a certificate request. With the longest endorsement chain, a request is about
+ * 6 KB.
+ */
 const MAX_REQUEST_CHARS = 8_192;
 const serverAuth = '1.3.6.1.5.5.7.3.1';
 const clientAuth = '1.3.6.1.5.5.7.3.2';

@@ -4,7 +4,10 @@ import { type AgentConfig, apiVersion, parseAgentConfig } from '../config/agent-
 import { DEFAULT_GRPC_PORT } from '../config/endpoint.ts';
 import { mistakeText, parseYaml } from '../config/yaml.ts';
 
-/** The other fields of `agent.yaml` come from the cluster and the host. */
+/**
+ * The fields of `agent.yaml` that `--agent-config` may set. All other fields are filled in from the
+ * cluster and the host.
+ */
 const fields = [
   'http',
   'interface',
@@ -21,7 +24,7 @@ export type AgentSettings = Pick<AgentConfig, (typeof fields)[number]>;
 export interface SettingFlags {
   readonly interface: string | null;
   readonly httpListen: string | null;
-  /** The members' port. */
+  /** The port on which members connect to each other. */
   readonly port: number | undefined;
 }
 
@@ -37,8 +40,8 @@ export function parseAgentSettings(text: string, path: string, flags: SettingFla
     throw invalid(path, `${refused} cannot be set here, only ${fields.join(', ')}`);
   }
   const { http = {} } = given;
-  // The settings are completed with placeholders to a whole `agent.yaml`, so that the agent's own
-  // validation can check them.
+  // The agent's own validation accepts only a whole `agent.yaml`. To check the given settings with
+  // it, the missing fields are filled with placeholders.
   const document = {
     apiVersion,
     kind: 'Agent',

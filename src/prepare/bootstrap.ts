@@ -37,12 +37,15 @@ import { withoutRepeats } from './progress.ts';
 
 const RETRY_MS: Millis = 1_000;
 /**
- * Allows for one lost SYN or ARP request. While nothing answers for the VIP, every round of probes
- * takes this long.
+ * How long a probe waits for a TCP connection to the VIP. That allows for one lost SYN or ARP
+ * request. While nothing answers for the VIP, every round of probes takes this long.
  */
 const VIP_CONNECT_MS: Millis = 1_500;
 
-/** In a pod, reads the ConfigMap that names the cluster. Its errors end {@link Bootstrap.run}. */
+/**
+ * In a pod, reads the ConfigMap that names the cluster. If it throws, {@link Bootstrap.run} does
+ * not retry, and passes the error on.
+ */
 type Registry = () => Promise<Registration>;
 
 export class Bootstrap {
@@ -91,8 +94,9 @@ export class Bootstrap {
   }
 
   /**
-   * Probes in rounds until this host can join or create a cluster. Meanwhile it answers the probes
-   * of other hosts as `unconfigured`, under a new random session ID.
+   * Probes the peers in rounds until this host can join or create a cluster. Meanwhile it answers
+   * the probes of other hosts with `unconfigured`, which means that it is not a member yet. These
+   * answers carry a random session ID, which is new for each call.
    */
   async #decide(): Promise<Action> {
     const self = this.#newSession();
@@ -163,8 +167,9 @@ export class Bootstrap {
     const index = sources.findIndex((source) => source !== null);
     const [host, source] = [vips[index], sources[index]];
     if (host === undefined || typeof source !== 'string') return null;
-    // Once the VIP has answered, a cluster exists, so a file notes that this host must never create
-    // one. That does not apply if the VIP is a leftover on this host's own interface.
+    // An answer from the VIP shows that a cluster exists. A file records that, so that this host
+    // never creates a second one. The exception is a VIP that was left over on this host's own
+    // interface (`source === host`), because this host has then only answered itself.
     if (source !== host) await noteVipSeen(paths);
     return {
       vip: formatEndpoint({ host, port }),
@@ -178,7 +183,10 @@ export class Bootstrap {
     return reply.kind === 'token' ? { kind: 'failed', reason: 'sent an invalid reply' } : reply;
   }
 
-  /** Expected failures are retried: at boot, links, DNS and the clock may not be ready yet. */
+  /**
+   * Tries to join or create the cluster. After an expected failure, it waits and returns, so that
+   * the caller tries again. At boot, links, DNS and the clock may not be ready yet.
+   */
   async #attempt(action: Action): Promise<void> {
     try {
       if (action.kind === 'join') await this.#join(action);
@@ -186,8 +194,9 @@ export class Bootstrap {
     } catch (error) {
       if (!(error instanceof OperatingError)) throw error;
       if (/^(token|ca-hash)-/.test(error.code)) this.#credentials = null;
-      // If another host has answered ARP or NDP for the VIP, that also shows that a cluster exists,
-      // although a firewall may have blocked the TCP probe of the VIP.
+      // The TCP probe of the VIP can miss a running cluster if a firewall blocks it. If another
+      // host has answered ARP or NDP for the VIP, record that a cluster exists, just as after a
+      // successful TCP probe.
       if (error.code === 'vip-in-use' && 'mac' in error.facts) await noteVipSeen(this.#deps.paths);
       await this.#wait(explain(error));
     }
@@ -219,16 +228,18 @@ export class Bootstrap {
     }
     const request = { ...this.#request, ...this.#credentials, peer, advertise };
     const former = replace?.name ?? null;
-    // In a pod, this Node may have been a speaker before. The replies to probes do not list
-    // speakers, so `joinReplacing` replaces such a member when the join reports the conflict.
+    // In a pod, this Node may still be a member from an earlier time as a speaker. That is not
+    // known in advance, because the replies to probes do not list speakers. So a pod uses
+    // `joinReplacing`, which replaces the old member if the join finds its name or address taken.
     const enter = this.#registry === undefined ? joinHost : joinReplacing;
     await enter({ ...request, role: 'voter', replace: former }, this.#deps);
   }
 
   /**
-   * Refuses to replace a member with this host's name while that member still accepts connections
-   * at its own address. The leader checks this too, but takes a short stall of that member for a
-   * failure, and the retries would eventually coincide with such a stall.
+   * Refuses to replace a member that has this host's name, if that member still accepts connections
+   * at its own address. The leader also refuses to replace a live member, but it takes a member
+   * that stalls briefly for dead. `bootstrap` retries again and again, so without this check one
+   * attempt would eventually hit such a stall and evict the live member.
    */
   async #refuseDuplicateName({ name, address }: NonNullable<JoinStep['replace']>): Promise<void> {
     const connecting = ownAddressTowards(endpointOf(address), this.#deps.clock);
@@ -264,7 +275,10 @@ function whyForbidden(because: 'vip-seen' | 'no-permission', paths: Paths): stri
   );
 }
 
-/** Replaces the hints of `join` that do not apply here. */
+/**
+ * The text to print for an error. Some errors carry a hint that is meant for `holdfast join` and
+ * would mislead in `bootstrap`, so that hint is replaced or dropped.
+ */
 function explain(error: OperatingError): string {
   if (error.code === 'name-taken' || error.code === 'address-taken') {
     return `${error.message}; if that host is gone, run \`holdfast member remove\` on a member`;

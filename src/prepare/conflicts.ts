@@ -1,6 +1,7 @@
 /**
- * Checks whether a host in `init --peers` already runs a cluster, which this host must then join.
- * Unreachable hosts are normal, because they are set up later.
+ * Checks whether a host in `init --peers` already runs a cluster. If one does, this host must join
+ * that cluster instead of creating another. An unreachable host is no error, because the other
+ * hosts are usually set up later.
  */
 import { connect } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
@@ -8,7 +9,7 @@ import { errorCode } from '../base/errors.ts';
 import { type Endpoint, formatEndpoint } from '../config/endpoint.ts';
 import { inspectNodeCertificate } from '../pki/inspect.ts';
 
-/** A member on the same site answers in milliseconds; a host that is off never does. */
+/** How long to wait for a peer. A running member on the same site answers in milliseconds. */
 const ANSWER_WITHIN_MS = 1500;
 
 export interface Conflict {

@@ -32,10 +32,10 @@ interface OfferOptions {
 }
 
 /**
- * Asks the DHCP server for an address. With a random client ID, an offered address that is already
- * in use is declined, and another is requested. With a client ID that the user gave, it is not
- * declined: the address may be reserved for that ID or held by a running cluster, and the server
- * would block it.
+ * Asks the DHCP server for an address. The offered address may turn out to be in use. If the client
+ * ID is random, the offer is then declined, and another is requested. If the user gave the client
+ * ID, the offer is never declined, because a server blocks a declined address. That address may be
+ * reserved for this ID, or be the VIP of a running cluster.
  *
  * @param vip `dhcp` or `dhcp:CLIENT-ID`
  * @throws OperatingError `dhcp-failed`
@@ -57,7 +57,8 @@ export async function requestOffer(
       printLine(`${offer.server} offers ${offer.address} to ${clientText(clientId)}`);
       const user = given === '' && !isDryRun ? await client.userOf(offer.address) : null;
       if (user === null) return vipOffer(client, offer, clientId);
-      // Servers accept a DHCPDECLINE only for an address that they have leased to the client.
+      // The address is leased first and then declined, because servers accept a DHCPDECLINE only
+      // for an address that they have leased to the client.
       if ((await client.accept(offer)).type === 'ack') client.decline(offer);
       if (offers === MAX_OFFERS) throw new Error(`${MAX_OFFERS} offered addresses were in use`);
       printLine(
@@ -95,8 +96,9 @@ function vipOffer(client: DhcpClient, offer: Reply, clientId: string): VipOffer 
  * Takes a DHCP lease on an offered address. An offer reserves nothing, so the server may give the
  * address to another client meanwhile. The server is then asked for another offer.
  *
- * @param check rejects to refuse the offer, and otherwise resolves with whether the address is a
- *   new VIP. Only a new VIP must be unused, because the cluster itself answers for an existing one.
+ * @param check throws if the offer is unacceptable. It returns true if the address would be a new
+ *   VIP, which is then probed to make sure that it is unused. It returns false for an existing VIP,
+ *   which is not probed because the cluster itself answers for it.
  */
 export async function takeLease(
   request: () => Promise<VipOffer>,

@@ -1,7 +1,8 @@
 /**
- * Checks the operator's claim, made with `--fenced` in `recover` or `snapshot restore`, that the
- * other members are permanently off. None of them may respond on its port, and no host may reply
- * for a VIP. A reply disproves the claim, but silence does not prove it.
+ * With `--fenced` in `recover` or `snapshot restore`, the operator declares that the other members
+ * are permanently off. This file checks that claim: it fails if one of those members responds on
+ * its port, or if any host replies for a VIP. A reply disproves the claim, but silence does not
+ * prove it.
  */
 import type { Clock } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';

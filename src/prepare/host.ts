@@ -18,7 +18,10 @@ import type { Link, VipPlacement } from '../vip/ports.ts';
 /** Two probes, because one may be lost. A neighbor replies within milliseconds. */
 const PROBE_ROUNDS = 2;
 const PROBE_WAIT_MS = 300;
-/** The shorter wait of {@link vipAnswers}, whose callers poll until a VIP is released. */
+/**
+ * How long {@link vipAnswers} waits for a reply. It is shorter than `PROBE_WAIT_MS`, because the
+ * callers poll until a VIP is released, and the VIP is unserved during the last wait.
+ */
 const QUICK_ANSWER_MS = 15;
 
 export function hostLinks(clock: Clock): readonly Link[] {
@@ -32,8 +35,8 @@ export function hostLinks(clock: Clock): readonly Link[] {
 
 /**
  * Adds the `clsact` qdisc, to which the fence is attached. Adding it briefly pauses transmission on
- * the interface, so it is done before clients use this host. A failure is ignored here and left to
- * the agent.
+ * the interface, so it is done before clients use this host. A failure is ignored here, because the
+ * agent adds the qdisc itself if it is missing.
  */
 export function readyLink({ index }: Link): void {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
@@ -44,14 +47,17 @@ export function readyLink({ index }: Link): void {
   }
 }
 
-/** The host's name as a node's name. */
+/** The default name of this member, which is the host name. */
 export function defaultNodeName(): string {
   const name = hostname();
   if (namePattern.test(name)) return name;
   throw new UsageError(`the host name ${JSON.stringify(name)} is not ${nameRule}: give --name`);
 }
 
-/** The host's own address on an interface, in the VIP's subnet where there is one; null if none. */
+/**
+ * This host's own address on the interface. An address in the VIP's subnet is preferred. Returns
+ * null if the interface has no usable address.
+ */
 export function ownAddress(
   vip: string,
   interfaceName: string,
@@ -69,7 +75,10 @@ export function ownAddress(
   return (near ?? candidates[0])?.address ?? null;
 }
 
-/** The address on the default route's interface, or else the only one; IPv4 first. Null if none. */
+/**
+ * This host's main address: the one on the default route's interface or, failing that, the only
+ * address that the host has. IPv4 is preferred to IPv6. Returns null if there is none.
+ */
 export function primaryAddress(links: readonly Link[]): string | null {
   for (const family of [4, 6] as const) {
     const addressesOf = (link: Link): string[] =>
@@ -88,7 +97,7 @@ export function primaryAddress(links: readonly Link[]): string | null {
 export type VipUse =
   | { readonly by: 'nobody' }
   | { readonly by: 'non-member'; readonly mac: string }
-  /** It could not be found out. */
+  /** The probe could not tell whether the VIP is in use. */
   | { readonly by: 'unknown'; readonly why: string };
 
 /** Whether another host on the VIP's link already replies for it. */

@@ -1,6 +1,6 @@
 /**
- * Implements `init`: checks that this host may create a cluster, then writes its first node. All
- * checks run before anything is written.
+ * Implements `init`: checks that this host may create a cluster, and then writes the files that
+ * make this host the cluster's first member. All checks run before anything is written.
  */
 
 import { readFile } from 'node:fs/promises';
@@ -58,9 +58,12 @@ export interface InitRequest {
   readonly vipPort: number;
   readonly backendPort: number;
   readonly frontends: readonly ExtraFrontend[];
-  /** Null: the interface of the VIP's subnet. */
+  /** The interface for the VIPs. Null chooses the interface that is in the VIP's subnet. */
   readonly interface: string | null;
-  /** Null: this host's address in the VIP's subnet. */
+  /**
+   * The address at which other members reach this one. Null chooses this host's address in the
+   * VIP's subnet.
+   */
   readonly advertise: Endpoint | null;
   readonly httpListen: string | null;
   /** A token supplied by the operator; null generates one. */
@@ -160,8 +163,8 @@ export async function inspectHost(
   const advertise = request.advertise ?? ownEndpoint(placements, links);
   const listenHost = await freeListenHost(advertise.port);
   if (isBeside) {
-    // Preparing an interface for the fence briefly pauses its traffic. Do that now, and not while
-    // the VIP is being taken over from the other tool.
+    // Preparing an interface for the fence briefly pauses its traffic. Do that now, so that the
+    // pause does not come later, while Holdfast is taking the VIP over from the other tool.
     const carriers = new Set(placements.map((vip) => vip.interface));
     for (const link of links.filter(({ name }) => carriers.has(name))) readyLink(link);
   } else {
@@ -207,7 +210,10 @@ export async function writeKeys(
   };
 }
 
-/** The settings that must match for a repeated `init` to count as the same. */
+/**
+ * The settings of this `init`. If `init` is run again on this host, it counts as a harmless
+ * repetition only if these settings are the same.
+ */
 export function originOf(request: InitRequest): Origin {
   return {
     command: 'init',
@@ -247,10 +253,12 @@ async function obtainVips(request: InitRequest, deps: Deps): Promise<ObtainedVip
 }
 
 function specOf(request: InitRequest, vips: readonly ObtainedVip[]) {
-  // A VIP that another tool still holds must not appear in status or be checked by joiners.
+  // With `--beside`, another tool still holds the VIPs. They are left out of the spec, so that
+  // `status` does not show them and joining hosts do not check them.
   if (request.isBeside) return defaultSpec({ ...request, vips: [] });
   return defaultSpec({
-    // Interfaces differ from host to host, so the spec leaves them to each host's subnets.
+    // Interface names differ from host to host, so the spec names none. Each host then uses the
+    // interface that it has in the VIP's subnet.
     vips: vips.map(({ accept: _accept, refuseUsed: _refuse, ...vip }) => ({
       ...vip,
       interface: null,

@@ -39,7 +39,10 @@ export interface JoinHostRequest {
   readonly caHash: string;
   readonly name: string;
   readonly role: 'voter' | 'witness' | 'speaker';
-  /** Null: the address from which this host reaches the peer. */
+  /**
+   * The address at which other members reach this one. Null chooses the address from which this
+   * host reaches the peer.
+   */
   readonly advertise: Endpoint | null;
   readonly interface: string | null;
   readonly httpListen: string | null;
@@ -54,11 +57,11 @@ export interface JoinHostRequest {
 
 export interface Entered {
   readonly config: AgentConfig;
-  /** The cluster already knew this key, from an interrupted join. */
+  /** Whether the cluster had already admitted this host's key, in a join that was interrupted. */
   readonly already: boolean;
 }
 
-/** A peer on the same site accepts at once; one that is switched off never does. */
+/** How long to wait for a connection. A running peer on the same site accepts at once. */
 const CONNECT_WITHIN_MS = 3000;
 
 /** @throws OperatingError if the host cannot join */
@@ -122,7 +125,10 @@ export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<En
   return { config, already: admitted.already };
 }
 
-/** Joins in place of an unreachable member that has this host's name or address, if any. */
+/**
+ * Joins the cluster. If an unreachable member already has this host's name or address, this host
+ * replaces that member.
+ */
 export async function joinReplacing(request: JoinHostRequest, deps: Deps): Promise<Entered> {
   try {
     return await joinHost(request, deps);
@@ -135,7 +141,10 @@ export async function joinReplacing(request: JoinHostRequest, deps: Deps): Promi
   }
 }
 
-/** The settings that must match for a repeated `join`. The peer and the token may differ. */
+/**
+ * The settings of this `join`. If `join` is run again on this host, it counts as a harmless
+ * repetition only if these settings are the same. The peer and the token may differ.
+ */
 export function originOf(request: JoinHostRequest): Origin {
   return {
     command: 'join',
@@ -147,7 +156,10 @@ export function originOf(request: JoinHostRequest): Origin {
   };
 }
 
-/** The interface most likely to carry the VIPs, which are not known yet. */
+/**
+ * Guesses which interface will carry the VIPs, so that it can be prepared for the fence. The VIPs
+ * themselves are not known until this host has been admitted.
+ */
 function likelyCarrier(
   { interface: wanted, role }: Pick<JoinHostRequest, 'interface' | 'role'>,
   links: readonly Link[],

@@ -1,4 +1,7 @@
-/** Tests the addresses that the members advertise, which a joiner's agent will use. */
+/**
+ * Tests whether a joining host can reach the members at their advertised addresses, which its agent
+ * will connect to.
+ */
 import type { Millis } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
 import { probeTcp } from '../base/tcp-probe.ts';

@@ -1,7 +1,8 @@
 /**
- * Manages the files of a node, which here means this host's member, during `init` and `join`. A
- * node exists once its identity file does, which is written last. Until then, the marker file
- * `preparing` shows that no agent has used the files, so they may be overwritten.
+ * Manages the files of a *node*, which here means this host's member, during `init` and `join`. A
+ * node exists once its identity file does, which is written last. While the files are being
+ * written, a marker file named `preparing` exists. If the command is interrupted, that marker tells
+ * the next attempt that no agent has used the files, so that it may overwrite them.
  */
 import { mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -31,7 +32,10 @@ import { asideFiles, hasDiverged } from '../storage/aside.ts';
 import { readIdentity } from '../storage/data-dir.ts';
 import { readOffline } from '../storage/read-offline.ts';
 
-/** The settings that a node was created with. Repeating the command with others is an error. */
+/**
+ * The command and settings that created a node. Running the command again with different settings
+ * is an error.
+ */
 export type Origin = Readonly<Record<string, string>>;
 
 export interface ExistingNode {
@@ -82,8 +86,9 @@ export function differences(before: Origin, now: Origin): string[] {
 export async function beginNode(paths: Paths, origin: Origin): Promise<void> {
   const marker = join(paths.dataDir, markerName);
   const former = await readRecord(marker);
-  // The files of an interrupted attempt are removed only if another command wrote them. A repeated
-  // `join` must present the same key, or the cluster would refuse its name as taken.
+  // The files of an interrupted attempt are removed only if a different command wrote them. They
+  // are kept for a repeat of the same command, because a repeated `join` must present the same key
+  // as before. With a new key, the cluster would refuse the member's name as taken.
   if (former !== null && former.command !== origin.command) await removeAll(nodeFiles(paths));
   await writeInDataDir(paths, async () => {
     await writeFile(marker, JSON.stringify(origin), { mode: 0o600 });
@@ -96,8 +101,9 @@ export function hasSeenVip(paths: Paths): Promise<boolean> {
 }
 
 /**
- * Records in a file that the VIP has answered, after which `bootstrap` never creates a cluster on
- * this host. The file survives a power cut. Only {@link wipeNode} removes it.
+ * Records in a file that some host has answered for the VIP. That shows that a cluster exists, so
+ * `bootstrap` never creates one on this host afterwards. The file survives a power cut. Only {@link
+ * wipeNode} removes it.
  */
 export async function noteVipSeen(paths: Paths): Promise<void> {
   if (await hasSeenVip(paths)) return;
@@ -114,8 +120,8 @@ export async function hasCreatePermission(paths: Paths): Promise<boolean> {
 
 /**
  * Deletes the file with which the operator allows `bootstrap` to create a cluster once.
- * @throws OperatingError `data-not-writable`, because a file that stays would allow a second
- *   cluster
+ * @throws OperatingError `data-not-writable` if the file cannot be deleted. That must not be
+ *   ignored, because the file would later allow a second cluster to be created.
  */
 export async function removeCreatePermission(paths: Paths): Promise<void> {
   if (!(await hasCreatePermission(paths))) return;
@@ -149,7 +155,8 @@ async function writeInDataDir(paths: Paths, write: () => Promise<void>): Promise
 /**
  * Marks the node as complete, after everything is written.
  *
- * @param awaitsFirstServer no API server of its cluster was ever healthy
+ * @param awaitsFirstServer true if the cluster has not had a healthy API server yet. A file then
+ *   tells the agent so, for its `status`.
  */
 export async function finishNode(paths: Paths, awaitsFirstServer = false): Promise<void> {
   const mark = firstServerMark(paths);
@@ -182,8 +189,9 @@ export async function wipeLogsSetAside({ raft }: Paths): Promise<string[]> {
 }
 
 /**
- * Sets the Raft log aside if it has diverged from the leader's, as after a member's disk was
- * restored, because it may have the only copy of a change. Returns null for any other log.
+ * Renames the Raft log's directory if the log has diverged from the leader's, as after a member's
+ * disk was restored. Such a log is kept because it may have the only copy of a change. Returns the
+ * new path, or null if the log has not diverged.
  */
 export async function setDivergedLogAside(paths: Paths, clock: Clock): Promise<string | null> {
   return hasDiverged(paths.raft) ? setLogAside(paths, clock) : null;
@@ -257,7 +265,10 @@ async function makeFolder(path: string): Promise<void> {
   if (missing !== null) throw missing;
 }
 
-/** Creates a directory unless it exists. Returns an ENOENT error, and throws all others. */
+/**
+ * Creates a directory unless it exists, and returns null. If mkdir fails with ENOENT, as it does
+ * when the parent is missing, that error is returned. Any other error is thrown.
+ */
 async function missingFor(path: string): Promise<unknown> {
   try {
     await mkdir(path, { mode: 0o700 });

@@ -77,7 +77,8 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
 
 /**
  * How long a starting node must wait before it votes. Before it stopped, it may have promised a
- * leader not to vote for `promiseMaxMs`. The wait adds a margin for clock drift.
+ * leader to vote for nobody during the next `promiseMaxMs`, and that leader's lease relies on the
+ * promise. The wait is that long, plus a margin for clock drift.
  */
 export function owedMs(promiseMaxMs: number): number {
   return Math.ceil(promiseMaxMs * (1 + 2 * CLOCK_DRIFT));
@@ -131,7 +132,10 @@ function alone(name: string): OperatingError {
   });
 }
 
-/** Without the CA's key no host could ever join again. */
+/**
+ * The error for a node that lacks the CA's key. As the only member, it could not sign the
+ * certificates of other hosts, so none could ever join.
+ */
 export function cannotAdmit(): OperatingError {
   return new OperatingError({
     code: 'ca-key-missing',

@@ -1,7 +1,8 @@
 /**
- * A voter that was removed while offline joins again, with the key that `holdfast bootstrap` has
- * stored. The running agent writes its peers into a file (`rejoinMark`) and exits. The next agent
- * finds that file and joins. Keys and settings stay, so an interrupted attempt can be repeated.
+ * Lets a voter that was removed while offline join again, with the key that `holdfast bootstrap`
+ * has stored. The running agent writes its peers into a file (`rejoinMark`) and exits. When the
+ * agent is restarted, it finds that file and joins. The host's keys and settings are not deleted,
+ * so an interrupted attempt can be repeated.
  */
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';

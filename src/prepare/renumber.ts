@@ -1,6 +1,8 @@
 /**
- * `member renumber`: records members' new addresses on this host, without a leader. The Raft log is
- * untouched. Once the restarted agents have elected a leader, each reports its own new address.
+ * Implements `member renumber`, for members whose addresses have changed so that they cannot reach
+ * each other. It records the new addresses on this host, which needs no leader and leaves the Raft
+ * log untouched. Once the restarted agents have elected a leader, each member reports its own new
+ * address to that leader.
  */
 import { OperatingError } from '../base/errors.ts';
 import { UsageError } from '../cli-common/usage.ts';

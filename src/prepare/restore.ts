@@ -1,7 +1,8 @@
 /**
  * Implements `snapshot restore`: makes this host the only member of a *new* cluster with the saved
- * state. The cluster and the node get new IDs, so members of the old cluster cannot connect. A
- * stopped node keeps its keys and configuration; an empty host is set up as by `init`.
+ * state. The cluster and this member get new IDs, so members of the old cluster cannot connect. If
+ * the host already has a stopped member, its keys and configuration are kept. A host without one is
+ * set up as by `init`.
  */
 import { rm } from 'node:fs/promises';
 import { errorCode, OperatingError } from '../base/errors.ts';
@@ -64,8 +65,9 @@ interface Ground {
   readonly ca: Ca;
   readonly key: string;
   /**
-   * The longest time for which this host may still owe an earlier leader a promise not to vote. The
-   * new node waits that long before it leads.
+   * Before the restore, this host may have promised an earlier leader not to vote for up to this
+   * long. The restored member waits that long before it leads, so that the earlier leader's lease
+   * has ended.
    */
   readonly promiseMaxMs: number;
   readonly isLogDamaged?: boolean;
@@ -103,7 +105,7 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
         : await formerGround(former, request, state, deps);
     const { config, ca, promiseMaxMs } = ground;
     await beginNode(paths, { command: 'restore', name: config.node.name });
-    // Once the Raft log is removed, this host has no node until the last file below is written.
+    // From here until the last file below is written, this host has no complete member data.
     const damagedLog = ground.isLogDamaged ? await setLogAside(paths, deps.clock) : null;
     await rm(paths.raft, { recursive: true, force: true });
     const founder = await writeKeys(config, { ca, key: ground.key }, deps);
@@ -154,8 +156,9 @@ function firstSnapshot(
 }
 
 /**
- * The configuration and keys for a host that has a stopped node. The members that must be down are
- * taken from that node's log, which is more current than the snapshot, unless it is damaged.
+ * The configuration and keys for a host that has a stopped node. This also checks that the other
+ * members are down. Their list comes from the node's Raft log, which is more current than the
+ * snapshot. Only if that log is damaged is the snapshot's list used.
  */
 async function formerGround(
   former: AgentConfig,
@@ -209,8 +212,8 @@ async function emptyGround(
     preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
     log: { level: 'info', format: 'text' },
   };
-  // It is not known for how long this host has promised an earlier leader not to vote, so assume
-  // the promise length of the saved cluster.
+  // This host has no Raft log that says how long it may have promised an earlier leader not to
+  // vote. So assume the length that the saved cluster's timing calls for.
   const { promiseMs: promiseMaxMs } = timingOf(state.spec.timing);
   return { config: renewed(config, state.clusterName), ca, key: createKey(), promiseMaxMs };
 }
@@ -224,7 +227,7 @@ function renewed(config: AgentConfig, clusterName: string): AgentConfig {
   };
 }
 
-/** An existing node keeps its own configuration. */
+/** Refuses flags that would change the configuration, because an existing node keeps its own. */
 function refuseFlags(request: RestoreRequest, former: AgentConfig): void {
   const { advertise, httpListen, interface: link, ca, name } = request;
   const given = [advertise, httpListen, link, ca].some((value) => value !== null);

@@ -1,4 +1,7 @@
-/** The replicated state as text for a file: from the agent, or from the disk while it is down. */
+/**
+ * Produces a snapshot file, which contains the replicated state as text. The state comes from the
+ * running agent, or from the disk while the agent is down.
+ */
 import { agentHints } from '../base/agent-hints.ts';
 import { writeAtomically } from '../base/atomic-file.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';

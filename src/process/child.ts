@@ -15,7 +15,10 @@ export interface ChildHost {
   readonly isPatient?: boolean;
 }
 
-/** Both ends are the same version of the program, so its messages need no validation. */
+/**
+ * Starts a child, and casts its channel to the given message types. The messages need no
+ * validation, because the agent and the child are the same version of the program.
+ */
 export function spawn<To, From>(host: ChildHost): Child<To, From> {
   return host.spawn() as Child<To, From>;
 }

@@ -1,4 +1,7 @@
-/** The entry points of the agent's children: the name in the bundle, and the file below `src/`. */
+/**
+ * The entry points of the agent's child processes and threads. Each key is the entry point's name
+ * in the bundle, and each value is its source file below `src/`.
+ */
 import { fileURLToPath } from 'node:url';
 
 export const entries = {

@@ -1,4 +1,7 @@
-/** Supervises a child process that runs only on the leader and sends a message every second. */
+/**
+ * Supervises a child process that runs only on the leader. The child sends a message every second
+ * to show that it has not hung.
+ */
 import { type EntryName, entryPath } from './entries.ts';
 import { processHost } from './process-host.ts';
 import { Supervisor, type SupervisorDeps } from './supervisor.ts';

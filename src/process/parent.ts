@@ -3,7 +3,7 @@ import { writeFile } from 'node:fs/promises';
 import { parentPort } from 'node:worker_threads';
 
 export interface Parent<In, Out> {
-  /** `onSent` is also called if the channel is closed. */
+  /** Calls `onSent` once the message is sent, or if it cannot be because the channel is closed. */
   send(message: Out, onSent?: () => void): void;
   onMessage(listener: (message: In) => void): void;
 }

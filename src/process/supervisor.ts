@@ -6,14 +6,16 @@ import type { Prng } from '../base/prng.ts';
 import { type Child, type ChildHost, spawn } from './child.ts';
 
 /**
- * How long a child may take to send its first message. The limit is generous, because a host on
- * which a start takes more than a few seconds would only get slower from repeated starts.
+ * How long a child may take to send its first message before it is killed and restarted. The limit
+ * is generous, because a start that takes more than a few seconds points to a slow host, which
+ * repeated starts would slow down further.
  */
 const START_LIMIT_MS: Millis = 60_000;
 
 /**
- * Detects a child that sends no messages. Its silence is counted in ticks of a timer and not by the
- * clock, so that a stall of the agent itself is not blamed on the child.
+ * Detects a child that has stopped sending messages. The silence is measured by counting ticks of
+ * the agent's timer, and not by reading the clock. If the agent itself stalls, no ticks are
+ * counted, so the child is not killed for messages that the agent failed to read.
  */
 export interface Watchdog {
   readonly tickMs: () => Millis;
@@ -30,7 +32,10 @@ export interface SupervisorDeps<To, From> {
   readonly restart: BackoffOptions;
   /** Adds jitter to the restart delays. */
   readonly random?: Prng;
-  /** A child that ran this long resets the backoff; `restart.maxMs` by default. */
+  /**
+   * If a child ran at least this long before it failed, the restart delay returns to its shortest
+   * value. The default is `restart.maxMs`.
+   */
   readonly steadyMs?: Millis;
   readonly watchdog?: Watchdog;
   readonly onStart?: (child: Child<To, From>) => void;

@@ -7,7 +7,10 @@ import type { Index, Millis, NodeId, Term, Timing } from './types.ts';
 export interface RaftConfig {
   readonly id: NodeId;
   readonly timing: Timing;
-  /** ρ: bound on the rate error of any member's monotonic clock, for example 0.01. */
+  /**
+   * The largest relative error in the rate of any member's monotonic clock, such as 0.01 for 1%.
+   * The design documents call it ρ.
+   */
   readonly clockDrift: number;
   /**
    * Limits the size of one append message, and of the committed entries that one `Ready` hands out.
@@ -23,8 +26,9 @@ export interface RaftConfig {
   /** Uniform in [0, 1). The core's only source of randomness. */
   readonly rng: () => number;
   /**
-   * Returns how far the standby thread has extended the lease or promise while the main thread was
-   * busy (see extension.ts). The core calls it after each clock reading.
+   * While the main thread is busy, a second thread (the standby thread) may extend this node's
+   * lease, or its promise not to vote. This function returns how far it has done so. The core calls
+   * it after each clock reading; see extension.ts.
    */
   readonly extension?: () => Extension | null;
   /** Receives every event, for external verification; see trace.ts. */
@@ -36,7 +40,10 @@ export type ProposeRefusal =
   | 'transferring'
   | 'too-much-uncommitted'
   | 'conf-change-pending'
-  /** Nothing of this term is committed yet, so the current configuration is not certain. */
+  /**
+   * The leader has not committed an entry of its own term yet, so it cannot be sure that it knows
+   * the current configuration.
+   */
   | 'not-ready'
   | 'invalid-change';
 
@@ -56,7 +63,8 @@ export type TransferResult =
       readonly ok: false;
       readonly reason: string;
       /**
-       * Set if the target has not responded recently. The transfer may succeed after its next ack.
+       * Set if the transfer was refused because the target has not responded recently. Another try
+       * may succeed once the target has acknowledged a heartbeat.
        */
       readonly isSilent?: true;
     };
@@ -71,7 +79,7 @@ export type ReadIndexResult =
  */
 export const TRANSFER_RECENCY_ROUNDS = 2;
 
-/** The heartbeat interval after an acknowledged round. */
+/** The time until the next heartbeat, once a quorum has acknowledged the last one. */
 export function idleHeartbeatMs({ heartbeatMs, idleIntervalMs = heartbeatMs }: Timing): Millis {
   return idleIntervalMs;
 }

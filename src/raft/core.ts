@@ -33,7 +33,10 @@ import type {
 /** A leadership transfer in progress (rule R8). */
 export interface Transfer {
   readonly to: NodeId;
-  /** On timeout, the leader resumes proposals, or steps down if it has released the lease. */
+  /**
+   * When the transfer times out. The leader then accepts proposals again, unless it has already
+   * released its lease, in which case it steps down.
+   */
   readonly giveUpAt: Millis;
 }
 
@@ -41,7 +44,10 @@ export interface Transfer {
 export interface Leadership {
   readonly lease: LeaderLease;
   readonly reads: ReadQueue;
-  /** The leader claims no VIP before this time, when its voters' older promises have ended (R4). */
+  /**
+   * The leader claims no VIP before this time. Until then, a voter that elected it may still have a
+   * promise to an earlier leader, whose lease may rest on that promise (rule R4).
+   */
   readonly claimNotBefore: Millis;
   /** See {@link LeaseView.leaderlessSince}. */
   readonly leaderlessSince: Millis;
@@ -55,11 +61,15 @@ export interface Leadership {
   transfer: Transfer | null;
   uncommittedBytes: number;
   /**
-   * Whether the last log entry removes this node from the voters. The leader then appends nothing
-   * more; membership.ts says why.
+   * Whether the last log entry removes this node from the voters. If so, the leader appends nothing
+   * more. The remaining voters may still need its vote, which it would refuse if its log were
+   * longer than theirs. See membership.ts.
    */
   retiring: boolean;
-  /** Followers may lack entries or the commit index. Checked once per Ready. */
+  /**
+   * Whether followers may lack entries or the commit index. If so, the next Ready (the core's batch
+   * of output) sends them what they lack.
+   */
   flushDue: boolean;
 }
 
@@ -68,7 +78,10 @@ export interface Campaign {
   readonly since: Millis;
   /** For each voter that refused only because of a promise: how long that promise still lasts. */
   readonly owed: Map<NodeId, Millis>;
-  /** The longest remaining promise that a granted vote carried (rule R4). */
+  /**
+   * Each granted vote says how long its voter's promise to an earlier leader still lasts. This is
+   * the longest of those times. If this node wins, it waits that long to claim a VIP (R4).
+   */
   grantedPromiseMs: Millis;
   /** Since this time, none of the voters that granted their vote has had a leader. */
   leaderlessSince: Millis;
@@ -97,20 +110,27 @@ export class Core {
   leaderSeenAt: Millis;
   promiseMaxMs: Millis;
   /**
-   * The term, vote and other hard state that is known to be on disk. The `promiseMaxMs` on disk may
-   * be larger than the one here.
+   * The hard state (term, vote and so on) that is known to be on disk. Its `promiseMaxMs` is a
+   * lower bound: while writes are pending, the disk may have a larger value.
    */
   durable: HardState;
   leadership: Leadership | null = null;
   campaign: Campaign | null = null;
   /**
-   * The newest known statement by a former leader that it has given up the VIP and cancels the
-   * promises made to it. Such a release never expires, so every vote request carries it.
+   * The newest *release* that this node knows: a former leader's statement that it has given up the
+   * VIP, which cancels the promises made to that leader. Every vote request carries it, so that a
+   * voter that missed the release is free to vote. A release never expires.
    */
   release: Release | null = null;
-  /** Indices of configuration changes handed to the driver and not yet applied or rejected. */
+  /**
+   * The log indices of configuration changes that the core has handed out as committed, and that
+   * its caller has not yet applied or rejected.
+   */
   unappliedConfChanges: Index[] = [];
-  /** The index of the last snapshot that this process received, whose configuration is active. */
+  /**
+   * The index of the last snapshot received from a leader since this process started. That
+   * snapshot's configuration already includes every change up to this index.
+   */
   restoredIndex: Index = 0;
 
   messages: Message[] = [];
@@ -121,7 +141,7 @@ export class Core {
   #timerFrom: Millis;
   #timerPromiseMs: Millis;
   #timerDraw: number;
-  /** An earlier expiry of the election timer; see `retryElectionIn`. */
+  /** If set, the election timer expires at this time at the latest; see `retryElectionIn`. */
   #retryAt: Millis = Number.POSITIVE_INFINITY;
   #heldUntil: Millis = Number.NEGATIVE_INFINITY;
 
@@ -139,7 +159,8 @@ export class Core {
     this.now = now;
     this.leaderSeenAt = now;
     this.log = new RaftLog(storage, hard.commit);
-    // Committed entries after the snapshot are applied again, including configuration changes.
+    // The node starts with the snapshot's configuration. Later configuration changes are not lost,
+    // because all committed entries after the snapshot are applied again.
     this.tracker = new ProgressTracker(restore(storage.snapshot().meta.config), config);
     this.term = hard.term;
     this.vote = hard.vote;
@@ -156,7 +177,7 @@ export class Core {
     return this.config.id;
   }
 
-  /** Inputs may carry clock readings out of order, and time must not go back. */
+  /** Advances `now`. An older reading is ignored, because inputs may arrive out of order. */
   advanceTo(now: Millis): void {
     if (now > this.now) this.now = now;
   }
@@ -191,7 +212,10 @@ export class Core {
 
   // Promises.
 
-  /** How long this node may not vote: its promise, or as leader its own lease (R1). */
+  /**
+   * For how much longer this node must not vote: until its promise ends or, on a leader, until its
+   * own lease ends (R1).
+   */
   owedMs(): Millis {
     const lease = this.leadership?.lease.deadline ?? 0;
     return Math.max(this.promise.remaining(this.now), Math.ceil(lease - this.now), 0);
@@ -212,8 +236,9 @@ export class Core {
   /** Restarts the timer with new jitter, on a role change or after granting a vote. */
   restartElectionTimer(): void {
     this.#timerDraw = this.config.rng();
-    // The timer has the E of the last heartbeat, and a leader that is losing its quorum asks for
-    // ever shorter promises (R9). A restarted timer waits at least the configured E.
+    // The timer's length normally follows the E of the last heartbeat. But a leader that is losing
+    // its quorum asks for ever shorter promises (R9), so that value may be unusually short. A
+    // restarted timer therefore waits at least the configured E.
     this.refreshElectionTimer(Math.max(this.#timerPromiseMs, this.timing.promiseMs));
   }
 
@@ -239,9 +264,10 @@ export class Core {
   }
 
   /**
-   * The leader closed its connections, so its process has probably died. This node must still wait
-   * for its promise to end. But no delayed heartbeat can arrive now, so the random wait after that
-   * is cut to what is needed to prevent split votes.
+   * Called when the leader has closed its connections, which means that its process has probably
+   * died. This node must still wait for its promise to end before it campaigns. It normally waits a
+   * random time beyond that, in which a delayed heartbeat could still arrive. None can arrive now,
+   * so the random time is cut to the little that prevents split votes.
    */
   leaderDisconnected(): void {
     const timeout = this.#electionTimeout(Math.min(this.timing.jitterMs, RETRY_SPREAD_MS));
@@ -306,8 +332,9 @@ export class Core {
   }
 
   /**
-   * Ends a leadership. Unless it has released its lease, this node must not vote before the lease
-   * ends, so the lease becomes a promise to itself (R1).
+   * Ends this node's leadership. No other leader may be elected while its lease runs, so it must
+   * not vote until the lease ends. This is recorded as a promise to itself (R1). A lease that was
+   * released needs no such promise.
    */
   #resign(): void {
     if (this.leadership === null) return;
@@ -315,7 +342,8 @@ export class Core {
     this.leaderSeenAt = this.now;
     if (lease.deadline > 0) this.promise.make(lease.deadline, this.term, this.id);
     for (const context of reads.fail()) this.failedReads.push(context);
-    // Unsent heartbeats would bind followers to a leader that has stepped down (R9).
+    // Drop unsent heartbeats. They would make followers promise not to vote, for the sake of a
+    // leader that has already stepped down (R9).
     this.messages = this.messages.filter((message) => message.type !== 'heartbeat');
     this.leadership = null;
   }

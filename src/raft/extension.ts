@@ -3,8 +3,9 @@
  * acknowledge heartbeats in its place. That extends a leader's lease, or a follower's promise not
  * to vote (rule R15 in docs/design/lease.md). This file is the core's side of that.
  *
- * The standby thread extends only a lease or promise that has not expired. The core reads its clock
- * before it adopts the extension, so what it finds expired stays expired.
+ * The standby thread never extends a lease or promise that has expired, and the core always reads
+ * its clock before it collects the extension. So if the core then finds the lease or promise
+ * expired, it can act on that: the standby thread cannot revive it later.
  */
 import type { Core } from './core.ts';
 import type { Extension } from './mandate.ts';
@@ -20,9 +21,10 @@ export function extensible(core: Core): Extension | null {
   }
   const until = core.promise.madeTo(term, leader);
   if (until === 0 || !core.isHardStateDurable()) return null;
-  // The standby thread may promise no more than the length that is stored on disk, and no more than
-  // the timing calls for. Without the second limit, it could keep renewing an unusually long
-  // promise, and that length would have to stay on disk indefinitely.
+  // Two limits apply to the length of the standby thread's promises. The first is `promiseMaxMs`,
+  // the length on disk, because a restarted node waits only that long. The second is the length
+  // that the current timing calls for. Without it, the thread could keep renewing an unusually long
+  // promise, and `promiseMaxMs` could never be lowered again.
   const usualMs = Math.max(timing.promiseMs, timing.longestPromiseMs ?? 0);
   const promiseLimitMs = Math.min(core.promiseMaxMs, usualMs);
   return { mandate: { term, leader, timing, quorum: null, promiseLimitMs }, until, provenAt: 0 };
@@ -38,8 +40,9 @@ export function adoptExtension(core: Core, { mandate, until, provenAt }: Extensi
     return;
   }
   const { leadership } = core;
-  // If the voters have changed since the standby thread got its mandate, the new voters have not
-  // made the promises behind this extension, so it is ignored. See `LeaderLease.reconsider`.
+  // The extension rests on promises from the voters that the standby thread was told about. If the
+  // voters have changed since then, the new quorum may not have made those promises, so the
+  // extension is ignored. See `LeaderLease.reconsider`.
   if (leadership === null || core.term !== term || core.tracker.quorum !== quorum) return;
   leadership.lease.extend(until, provenAt);
   leadership.heardAt = Math.max(leadership.heardAt, provenAt);

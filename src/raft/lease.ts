@@ -19,7 +19,10 @@ import type { Millis, NodeId, Term, Timing } from './types.ts';
 export const PROMISE_MIN_MS: Millis = 100;
 export const PROMISE_LIMIT_MS: Millis = 5_000;
 
-/** Beyond this many rounds the oldest are dropped, which can only shorten the lease. */
+/**
+ * The most rounds that are remembered. Older ones are dropped and their acks ignored. That is safe,
+ * because it can only shorten the lease.
+ */
 export const MAX_OUTSTANDING_ROUNDS = 1_024;
 
 export function isPromiseInBounds(promiseMs: Millis): boolean {
@@ -27,17 +30,19 @@ export function isPromiseInBounds(promiseMs: Millis): boolean {
 }
 
 /**
- * L(E): the longest lease that a promise of `promiseMs` covers at a clock rate error of `drift`.
+ * L(E): the longest lease that a promise of `promiseMs` covers. It is shorter than the promise,
+ * because the leader's clock may run slow by the fraction `drift`, and the follower's fast.
  */
 export function leaseLength(promiseMs: Millis, drift: number): Millis {
   return Math.floor((promiseMs * (1 - drift)) / (1 + drift));
 }
 
 /**
- * Rule R9: the length of the promise that a round requests, `silent` ms after a quorum last
- * acknowledged one. It shrinks from E to a minimum that spans two rounds. Otherwise a leader that
- * can send but not receive would keep its followers from voting for another E after its last round.
- * A shorter promise is safe, because the lease from that round is shorter too.
+ * The length of the promise that a round requests, when no quorum has acknowledged a round for
+ * `silent` ms (rule R9). As the silence grows, the length shrinks from E to a minimum that spans
+ * two rounds. This is for a leader that can send but not receive. If it kept asking for the full E,
+ * its followers could not replace it until E after its last round. Asking for less is safe, because
+ * the lease from that round is shorter too.
  */
 export function promiseWithoutQuorum(timing: Timing, silent: Millis): Millis {
   const { promiseMs, heartbeatMs } = timing;
@@ -48,10 +53,11 @@ export function promiseWithoutQuorum(timing: Timing, silent: Millis): Millis {
 
 interface Round {
   readonly sentAt: Millis;
-  /** When the round's promise has expired, so that an ack is useless. */
+  /** When the promise that this round requests has expired. A later ack cannot extend the lease. */
   readonly uselessAt: Millis;
   /**
-   * The end of the lease if a quorum acknowledges this round. Never later than for a later round.
+   * The end of the lease if a quorum acknowledges this round. `start` lowers it if necessary, so
+   * that it never exceeds the `expiresAt` of a later round.
    */
   expiresAt: Millis;
 }
@@ -113,8 +119,9 @@ export class LeaderLease {
     assert(now >= this.#electedAt, 'a round before its election');
     this.#forget(now);
     const expiresAt = now + leaseLength(promiseMs, this.#drift);
-    // An ack of this round also counts for earlier rounds. But the follower may have missed those,
-    // and then has made only this round's promise. So no earlier round may give a longer lease.
+    // An ack of this round also counts as an ack of all earlier rounds. But the follower may have
+    // missed those, and so may have made only this round's promise, which can end sooner. The lease
+    // from each earlier round is therefore cut to end no later than this round's.
     for (let i = this.#rounds.length - 1; i >= 0; i--) {
       const earlier = this.#rounds[i];
       if (earlier === undefined || earlier.expiresAt <= expiresAt) break;
@@ -133,8 +140,10 @@ export class LeaderLease {
   }
 
   /**
-   * The configuration changed, and the new quorum has acknowledged `round`. The lease must not
-   * outlast that quorum's promises, because only consecutive configurations are sure to overlap.
+   * Called when the voters have changed. `round` is the newest round that a quorum of the new
+   * voters has acknowledged, and the lease is cut to what that round gives. The old voters'
+   * promises are no longer enough: after one more change, a quorum that includes none of the
+   * promising voters could elect another leader.
    */
   reconsider(round: number): void {
     const proven = this.#rounds[round - this.#firstRound]?.expiresAt ?? 0;
@@ -150,7 +159,7 @@ export class LeaderLease {
     let useless = 0;
     while ((this.#rounds[useless]?.uselessAt ?? Number.POSITIVE_INFINITY) <= now) useless += 1;
     useless = Math.max(useless, this.#rounds.length - MAX_OUTSTANDING_ROUNDS + 1);
-    // Copying the array costs more than keeping a few stale rounds.
+    // Removing rounds copies the array, so it is put off until enough of them are useless.
     if (useless < Math.max(8, this.#rounds.length / 2)) return;
     this.#rounds = this.#rounds.slice(useless);
     this.#firstRound += useless;
@@ -164,14 +173,18 @@ interface AckedPromise {
 
 /** This node's promise not to vote. It outlasts changes of term and role, and restarts. */
 export class VotePromise {
-  /** Rule R2: the end of any promise made before the restart. No release cancels it. */
+  /**
+   * The end of any promise that this node may have made before it restarted (rule R2). The node no
+   * longer knows to which leader it made that promise, so no leader's release cancels it.
+   */
   readonly #restartUntil: Millis;
   #until: Millis = 0;
   #term: Term = 0;
   #leader: NodeId | null = null;
   /**
-   * The acknowledged promises that may still run, which this node would have to honor after a
-   * restart. Each is shorter than the one before it in the list, and ends later.
+   * The acknowledged promises that may still be running, which this node would have to honor after
+   * a restart. The list is sorted by length, longest first. A shorter promise is listed only if it
+   * ends later than the longer ones.
    */
   #acked: AckedPromise[] = [];
 
@@ -186,7 +199,7 @@ export class VotePromise {
     return Math.max(this.#until, this.#restartUntil);
   }
 
-  /** Whether a promise made before the restart may still bind, whichever member is leader. */
+  /** Whether this node is still waiting out a promise that it may have made before its restart. */
   isBoundByRestart(now: Millis): boolean {
     return now < this.#restartUntil;
   }
@@ -204,8 +217,9 @@ export class VotePromise {
   }
 
   /**
-   * Records a promise that is about to be acknowledged. Returns the longest unexpired promise to
-   * any leader, which is how long a restarted process would have to wait (R2).
+   * Records a promise that is about to be acknowledged. Returns the full length of the longest
+   * promise that is still running, to whichever leader. That length must be on disk, because a
+   * restarted process has to wait that long before it votes (R2).
    */
   recordAck(now: Millis, promiseMs: Millis): Millis {
     const longer = this.#acked.filter((each) => each.until > now && each.promiseMs > promiseMs);
@@ -213,7 +227,7 @@ export class VotePromise {
     return longer[0]?.promiseMs ?? promiseMs;
   }
 
-  /** The end of the promise if it was last made to this leadership; else 0. */
+  /** When the promise ends, if it was last made to this leader in this term. Otherwise 0. */
   madeTo(term: Term, leader: NodeId): Millis {
     return term === this.#term && leader === this.#leader ? this.#until : 0;
   }
@@ -226,7 +240,10 @@ export class VotePromise {
     this.#acked = [...others, { promiseMs, until }].sort((a, b) => b.promiseMs - a.promiseMs);
   }
 
-  /** Rule R8: cancels the promise only if it was made to exactly this term and leader. */
+  /**
+   * Handles a leader's statement that it has given up its lease (rule R8). That cancels the
+   * promise, but only if the promise was made to that leader in that term.
+   */
   release(release: Release): void {
     if (release.term === this.#term && release.leader === this.#leader) this.#until = 0;
   }

@@ -1,4 +1,4 @@
-/** Derives the immutable view of the lease that the driver acts on. */
+/** Derives the `LeaseView`, from which the core's caller decides whether to hold the VIP. */
 import type { Core } from './core.ts';
 import { wantsRelease } from './roles/transfer.ts';
 import type { LeaseView } from './types.ts';

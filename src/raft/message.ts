@@ -45,7 +45,7 @@ export interface VoteRequest extends Envelope {
   readonly priority: number;
 }
 
-/** Bounds the checksums of a {@link LogPosition} and of an append. */
+/** The most checksums that a {@link LogPosition} or an append may carry. */
 export const MAX_CHECKSUMS = 16;
 
 /**
@@ -62,26 +62,30 @@ export interface LogPosition extends EntryId {
  * that was restored to an earlier state. The Raft core ignores it; see cluster/history.
  */
 export interface HistoryReport {
-  /** The member's last committed entry, or one that contradicts the leader's. */
+  /**
+   * Normally the member's last committed entry. If the member has found an entry of its own that
+   * contradicts the leader's log, it reports that entry instead.
+   */
   readonly position: LogPosition;
   /** The member's current term. */
   readonly term: Term;
   /** Whether the member lacks entries that it has acknowledged to this leader. */
   readonly isIncomplete: boolean;
   /**
-   * Whether the member has obeyed a {@link DivergenceNotice}. It then keeps its log, but takes no
-   * further part in the cluster.
+   * Whether the member has accepted a {@link DivergenceNotice}, a leader's message that their logs
+   * contradict each other. The member then keeps its log, but takes no further part in the cluster.
    */
   readonly isExcluded: boolean;
   /**
-   * Whether the member refuses to obey the receiver's {@link DivergenceNotice}, because too few
-   * members back the receiver. Absent in 0.10.0, which obeys any notice.
+   * Whether the member rejects the {@link DivergenceNotice} of the leader that gets this report. It
+   * does so if too few members support that leader, whose own log may then be the restored one.
+   * Version 0.10.0 accepts every notice, and does not send this field.
    */
   readonly disputes?: boolean;
 }
 
 interface Reply extends Envelope {
-  /** Absent before 0.10.0. */
+  /** Absent if the sender's version is older than 0.10.0. */
   readonly history?: HistoryReport;
 }
 
@@ -114,7 +118,7 @@ export interface AppendReply extends Reply {
   readonly hintTerm: Term;
 }
 
-/** Bounds the lists in a {@link GrantRequest}. */
+/** The most entries in each list of a {@link GrantRequest}. */
 export const MAX_REFUSALS = 512;
 
 /** What a member has seen of its node's service proxy. See cluster/grants/forwarding.ts. */
@@ -137,7 +141,10 @@ export interface GrantRequest {
   /** Addresses and pools that the member cannot hold. */
   readonly refuses: readonly string[];
   readonly proxy?: ProxyReport | undefined;
-  /** How many BGP sessions the member lacks for each pool. Pools that lack none are omitted. */
+  /**
+   * For each routed pool, how many of its BGP sessions are down on this member. A pool whose
+   * sessions are all up is omitted.
+   */
   readonly poolRanks?: readonly PoolRank[];
   /**
    * Whether the member's service proxy tracks connections in netfilter's conntrack table. Undefined
@@ -150,20 +157,20 @@ export interface GrantRequest {
 /** What a member reports about its Service VIPs. It is omitted while all lists are empty. */
 export interface VipReport {
   /**
-   * VIPs of a pool shared with another cluster, which are assigned to the member but which the
-   * other cluster serves at present.
+   * VIPs that are assigned to the member, but that another Holdfast cluster serves at present. This
+   * happens in a pool that two clusters share.
    */
   readonly standingBy: readonly string[];
   /** VIPs that the member held earlier and still has connections to. */
   readonly connected: readonly string[];
   /**
-   * VIPs that the member held earlier and has no connections to. It may drop the packets that the
-   * new holder passes on to it.
+   * VIPs that the member held earlier and has no connections to. The new holder need not pass
+   * packets for them on to this member, which might only drop them.
    */
   readonly unused?: readonly string[];
   /**
-   * Held VIPs that pods use as their source address (egress), but whose interface is not that of
-   * the default route.
+   * VIPs that the member holds and that pods use as their source address (egress), but that are on
+   * a different interface than the default route.
    */
   readonly bypassed?: readonly string[];
   /** Held VIPs whose egress rules could not be installed. */
@@ -171,35 +178,50 @@ export interface VipReport {
 }
 
 /**
- * Added to a heartbeat when the log cannot tell a member what to do. See cluster/grants/notices.ts.
+ * Instructions about Service VIPs that the leader adds to a heartbeat. Members normally learn what
+ * to do from the Raft log, but a full disk, for example, stops the log while heartbeats go on. See
+ * cluster/grants/notices.ts.
  */
 export interface GrantNotice {
   /**
+   * The situation that the notice is about:
    * - `stalled`: the leader cannot commit the move of a Service VIP.
    * - `behind`: the member has not applied an entry that takes VIPs away from it.
-   * - `returned`: a former holder is back after a silence, and may have misled clients. `keep`
-   *   names the VIPs that the member must announce again.
+   * - `returned`: a former holder of the member's VIPs is back after a silence, and may have drawn
+   *   clients to itself. The member must announce the VIPs in `keep` again.
    */
   readonly kind: string;
-  /** With `behind`, the VIPs that no other member has taken over. */
+  /**
+   * With `behind`, the VIPs that the member may keep, because no other member has taken them over.
+   * With `returned`, the VIPs to announce again.
+   */
   readonly keep: readonly string[];
 }
 
 export interface PoolRank extends RouteRank {
-  /** A pool and an address family. */
+  /** Names the pool and the address family that this rank is for. */
   readonly subject: string;
-  /** The addresses are in a subnet of the member, where a holder also answers ARP or NDP. */
+  /**
+   * Whether the pool's addresses are in a subnet of the member. As their holder it would also
+   * answer ARP or NDP, so clients on that link could reach it without BGP.
+   */
   readonly isOnLink?: boolean | undefined;
 }
 
-/** Carried by a heartbeat, and identifies the request that it answers. */
+/**
+ * The leader's permission to hold Service VIPs for `lengthMs`. A heartbeat carries it.
+ * `incarnation` and `askedAt` are copied from the request that it answers.
+ */
 export interface Grant extends Pick<GrantRequest, 'incarnation' | 'askedAt'> {
   readonly lengthMs: Millis;
 }
 
 export interface Heartbeat extends Envelope {
   readonly type: 'heartbeat';
-  /** Increases within a term. The ack returns it, so only the leader's clock is needed. */
+  /**
+   * The heartbeat's number, which increases within a term. The ack repeats it, so the leader can
+   * look up on its own clock when it sent the heartbeat, and needs no time from the follower.
+   */
   readonly round: number;
   /** E: for how long the receiver is asked to promise not to vote (rule R3). */
   readonly promiseMs: Millis;
@@ -236,7 +258,7 @@ export interface LeaseRelease extends Envelope {
   readonly release: Release;
 }
 
-/** Bounds the backers of a {@link DivergenceNotice}. */
+/** The most members that `backers` in a {@link DivergenceNotice} may list. */
 export const MAX_BACKERS = 16;
 
 /**
@@ -247,8 +269,10 @@ export interface DivergenceNotice extends Envelope {
   readonly type: 'divergence';
   readonly report: HistoryReport;
   /**
-   * The members that support the sender: itself, and those that can vote for no other leader. The
-   * receiver obeys only if they outnumber the remaining voters. Absent in 0.10.0.
+   * The members that support the sending leader: the leader itself, and those that can vote for no
+   * other leader. The receiver accepts the notice only if they outnumber the remaining voters,
+   * because the sender may itself be the one whose disk was restored. Version 0.10.0 does not send
+   * this field.
    */
   readonly backers?: readonly NodeId[];
 }

@@ -46,7 +46,8 @@ export function tick(core: Core): void {
     return;
   }
   if (core.now < core.electionDueAt()) return;
-  // Only an unapplied configuration change can block the campaign, and the driver is applying it.
+  // When the timer expires, only an unapplied configuration change can still prevent a campaign.
+  // That change is about to be applied, so the election is postponed only briefly.
   if (mayCampaign(core)) startPreVote(core);
   else core.holdElection(core.timing.heartbeatMs);
 }
@@ -105,12 +106,14 @@ function leaderOf(m: Message): NodeId | null {
 }
 
 /**
- * Tells the sender of a message from an old term the current term. Otherwise an old leader would
- * keep sending heartbeats to a node that can neither follow it nor be elected.
+ * Answers a message from an old term with the current term, which makes an outdated leader step
+ * down. Without the answer, that leader would keep sending heartbeats to this node, which could
+ * neither follow it nor be elected.
  *
- * The node makes no promise for such a heartbeat, so its reply omits the heartbeat's round number.
- * Rounds start at 1 in each term, and a leader that has since been re-elected could mistake the
- * reply for an ack of a new round (R1).
+ * This node makes no promise for such a heartbeat, so the reply must not look like an ack, and
+ * omits the heartbeat's round number. The sender may have been re-elected by the time the reply
+ * arrives. Rounds start at 1 in each term, so it could take the old number for an ack of a new
+ * round, and extend its lease without a promise behind it (R1).
  */
 function answerStale(core: Core, m: Message): void {
   const head = { from: core.id, to: m.from, term: core.term };

@@ -66,13 +66,19 @@ export type { PeerStatus, RaftStatus } from './status.ts';
 
 /** A Ready's write that storage has not acknowledged yet. */
 interface Batch {
-  /** The term when the write began. An ack from an older term does not cover the current log. */
+  /**
+   * The term when the write began. If the term has changed by the time the write completes, its
+   * entries may have been replaced, so they are not marked as durable.
+   */
   readonly term: Term;
   readonly hard: HardState | null;
-  /** The end of the log at that time, if any of it was not durable. */
+  /** The last entry of the log when the write began. Null if the whole log was durable then. */
   readonly lastId: EntryId | null;
   readonly snapshotIndex: Index | null;
-  /** How many following Readys added nothing to write. A stalled disk causes many. */
+  /**
+   * How many later Readys had nothing new to write, and so share this batch instead of adding their
+   * own. There are many while the disk is stalled.
+   */
   repeats: number;
 }
 
@@ -122,7 +128,8 @@ export class RawNode {
   }
 
   /**
-   * When the standby thread sent the newest of its rounds that a quorum acknowledged (rule R15).
+   * While the main thread is busy, the standby thread sends heartbeats in its place (rule R15).
+   * This is when it sent its newest heartbeat that a quorum acknowledged.
    */
   get extendedAt(): Millis {
     return this.#core.leadership?.lease.extendedAt ?? Number.NEGATIVE_INFINITY;
@@ -134,8 +141,9 @@ export class RawNode {
   }
 
   /**
-   * Proposes a configuration change. The driver decodes `data` when it applies the entry. A
-   * `conf-change` entry with empty data is the core's own `leave` of a joint configuration.
+   * Proposes a configuration change. `data` is the driver's encoding of `change`, which the driver
+   * decodes when it applies the entry. The driver will also see `conf-change` entries with empty
+   * data. The core appends those itself, to end a joint configuration.
    */
   proposeConfChange(change: ConfChange, data: Uint8Array): ProposeResult {
     const result = proposeConfChange(this.#core, change, data);
@@ -175,14 +183,18 @@ export class RawNode {
     releaseLease(this.#core);
   }
 
-  /** Rule R15: the lease or promise that the standby thread may extend now. */
+  /**
+   * The lease or promise that the standby thread, which handles heartbeats while the main thread is
+   * busy, may extend now (rule R15). Null if there is none.
+   */
   extensible(): Extension | null {
     return extensible(this.#core);
   }
 
   /**
-   * Takes over what the standby thread has added to the lease or promise, as every input also does.
-   * Must be called after that thread's permission to extend (its mandate) is revoked.
+   * Merges into the lease or promise the time by which the standby thread has extended it. Every
+   * input does that too. The driver must call this after it has revoked the thread's permission to
+   * extend, so that the core does not miss the thread's last extension.
    */
   collectExtension(): void {
     this.#advanceTo(this.#core.now);
@@ -218,7 +230,10 @@ export class RawNode {
     this.#core.becomeFollower(this.#core.term, null);
   }
 
-  /** The learner `id` has lost entries that it had acknowledged. */
+  /**
+   * Reports that the learner `id` has lost entries that it had acknowledged, so that the leader
+   * sends them again.
+   */
   reportLostEntries(id: NodeId): void {
     const { tracker, log } = this.#core;
     tracker.resetLearner(id, log.lastIndex());
@@ -312,9 +327,10 @@ export class RawNode {
     if (batch.repeats > 0) batch.repeats -= 1;
     else this.#batches.shift();
     if (batch.hard !== null) this.#updateDurable(batch.hard);
-    // If the term has changed during the write, a new leader may have overwritten these entries,
-    // and another may have put them back. They would then look durable while a later write is still
-    // replacing them. So only the ack of the later write counts, and it covers this batch too.
+    // If the term has changed during this write, a new leader may have overwritten its entries, and
+    // a later leader may have put the same entries back. The log in memory would then match this
+    // batch, while a later write is still replacing the entries on disk. So this batch marks no
+    // entries as durable. The later write will do that when it completes.
     const current = batch.term === core.term;
     if (current && batch.lastId !== null) core.log.unstable.stableTo(batch.lastId);
     if (batch.snapshotIndex !== null) this.#snapshotDurable(batch.snapshotIndex);
@@ -359,8 +375,9 @@ export class RawNode {
   }
 
   /**
-   * Records the hard state that is on disk. A pending write may already have replaced `known`, so
-   * the stored promise length is taken to be the shortest of `known` and all pending writes.
+   * Records which hard state is on disk. `known` has been written, but a pending write may already
+   * have replaced it, perhaps with a lower `promiseMaxMs`. The node must not promise more than the
+   * disk has, so it assumes the lowest value among `known` and all pending writes.
    */
   #updateDurable(known: HardState): void {
     const pending = this.#batches.map(({ hard }) => hard?.promiseMaxMs ?? known.promiseMaxMs);

@@ -5,11 +5,14 @@ import type { Message } from './message.ts';
 import type { Entry, HardState, LeaseView, Snapshot } from './types.ts';
 
 export interface Ready {
-  /** To persist; absent if unchanged since the last Ready. */
+  /** The hard state to write to disk. Absent if it is unchanged since the last Ready. */
   readonly hard?: HardState;
-  /** To persist. Replaces the log from the first entry's index on. */
+  /** The entries to write to disk. They replace the stored log from the first entry's index on. */
   readonly entries: readonly Entry[];
-  /** To persist, and to restore the state machine from before any later entry is applied. */
+  /**
+   * A snapshot to write to disk. The caller must also restore the state machine from it, before it
+   * applies any later entry.
+   */
   readonly snapshot?: Snapshot;
   /**
    * Whether the write of `hard`, `entries` and `snapshot` must be synced. A new commit index needs
@@ -20,7 +23,7 @@ export interface Ready {
   readonly messages: readonly Message[];
   /** May be sent only after this Ready and all earlier ones are durable. */
   readonly afterAppend: readonly Message[];
-  /** To apply in order, exactly once. Already durable on this node. */
+  /** The entries to apply, in order and exactly once. They are already durable on this node. */
   readonly committed: readonly Entry[];
   /** Reads that may be served once their index is applied. */
   readonly readStates: readonly ReadState[];

@@ -16,11 +16,11 @@ export interface PeerStatus {
   /** Time since its last heartbeat ack; null for none in this term. */
   readonly lastAckMs: Millis | null;
   /**
-   * Like `lastAckMs`, but never null. Without an ack, it counts from this leader's first heartbeat
-   * to the member.
+   * How long the member has been silent. This equals `lastAckMs` if the member has sent an ack in
+   * this term. If it has not, the time counts from this leader's first heartbeat to the member.
    */
   readonly silentMs: Millis;
-  /** How long its acks have been regular enough to sustain a lease. */
+  /** For how long the member's acks have come often enough that a lease could depend on them. */
   readonly steadyMs: Millis;
   readonly eligibility: Eligibility | null;
 }
@@ -40,7 +40,10 @@ export interface RaftStatus {
   readonly promiseRemainingMs: Millis;
   readonly leaseRemainingMs: Millis;
   readonly transferTarget: NodeId | null;
-  /** A membership change is not yet applied, or its commit would not survive a power cut. */
+  /**
+   * Whether a membership change is still under way: either it has not been applied, or the commit
+   * index that covers it is not on disk yet.
+   */
   readonly pendingConfChange: boolean;
   /** The other members, sorted by ID. Empty unless this node is leader. */
   readonly peers: readonly PeerStatus[];

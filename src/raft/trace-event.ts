@@ -48,7 +48,7 @@ export interface TraceEvent {
   readonly role: string;
   /** The last index of the log. */
   readonly log: Index;
-  /** The voters of both configurations. */
+  /** The new and the old voters. The second list is empty unless the configuration is joint. */
   readonly conf: readonly [readonly NodeId[], readonly NodeId[]];
   readonly msg?: TraceMessage;
   readonly prop?: { readonly cc: TraceConfChange };

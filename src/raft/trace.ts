@@ -2,8 +2,8 @@
  * Traces the core in the format of etcd-io/raft's `state_trace.go`, so that etcd's TLA+
  * specification can validate it. Tracing does not affect the core.
  *
- * The specification knows neither pre-votes nor Holdfast's lease. Their messages produce no event,
- * and heartbeats appear as empty appends.
+ * The specification knows neither pre-votes nor Holdfast's lease. Pre-votes and the release of a
+ * lease therefore produce no event, and heartbeats appear as empty appends.
  */
 import type { Core } from './core.ts';
 import type { Message } from './message.ts';

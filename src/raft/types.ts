@@ -36,7 +36,11 @@ export interface HardState {
   /** The candidate that this node voted for in `term`. */
   readonly vote: NodeId | null;
   readonly commit: Index;
-  /** The longest acknowledged promise that may not have expired (rule R2); 0 for none. */
+  /**
+   * The length of the longest promise that this node has acknowledged and that might still be
+   * running; 0 for none. It is a duration, not a deadline. It is on disk because a restarted node
+   * no longer knows when its promises end, and so waits this long before it votes (rule R2).
+   */
   readonly promiseMaxMs: Millis;
 }
 
@@ -83,21 +87,23 @@ export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 
 /** The timing of heartbeats, promises and elections; see "Timing" in docs/design/lease.md. */
 export interface Timing {
-  /** The heartbeat interval after a round that no quorum has acknowledged yet. */
+  /** The time until the next heartbeat while no quorum has acknowledged the last one. */
   readonly heartbeatMs: Millis;
   /**
-   * The interval after an acknowledged round (default: `heartbeatMs`). A longer value lets an idle
-   * host wake less often. A lost heartbeat is still repeated after only `heartbeatMs`.
+   * The time until the next heartbeat once a quorum has acknowledged the last one. The default is
+   * `heartbeatMs`. A longer value lets an idle host wake less often. A lost heartbeat is still
+   * repeated after only `heartbeatMs`.
    */
   readonly idleIntervalMs?: Millis;
   /** E: how long a follower that acknowledges a heartbeat promises not to vote. 100 to 5,000. */
   readonly promiseMs: Millis;
-  /** The election timer is promiseMs + U(0, jitterMs). */
+  /** The election timeout is `promiseMs` plus a random time of up to `jitterMs`. */
   readonly jitterMs: Millis;
   /**
-   * The longest E that the leader may switch to automatically (default: E). A follower must store a
-   * promise's length before it makes that promise (rule R2). It stores this length in advance,
-   * because its disk may be full when the leader switches.
+   * The longest E that the leader may switch to automatically. The default is `promiseMs`. A
+   * follower must have a promise's length on disk before it makes that promise (rule R2). It stores
+   * this longest length in advance, so that it can still acknowledge heartbeats if its disk is full
+   * when the leader switches.
    */
   readonly longestPromiseMs?: Millis;
 }
@@ -108,22 +114,25 @@ export interface LeaseView {
   readonly term: Term;
   readonly leader: NodeId | null;
   /**
-   * The instant before which this node alone may hold the VIP, counted from the *send* of the
-   * newest round that a quorum acknowledged. 0 before the first such round, after a release, and
-   * unless this node is leader.
+   * The end of the lease: until this instant, this node alone may hold the VIP. It is counted from
+   * when the leader *sent* the newest heartbeat that a quorum acknowledged. It is 0 if this node is
+   * not the leader, has had no heartbeat acknowledged yet, or has released the lease.
    */
   readonly deadline: Millis;
-  /** No VIP is claimed before this instant, when the voters' promises to older leaders end (R4). */
+  /**
+   * The leader claims no VIP before this instant. Until then, a voter that elected it may still
+   * have a promise to an earlier leader, whose lease may rest on that promise (rule R4).
+   */
   readonly claimNotBefore: Millis;
   /**
-   * When the newest round that a quorum acknowledged was sent. Rounds of the standby thread, which
-   * renews the lease while the main thread is busy, do not count.
+   * When this leader sent the newest heartbeat that a quorum acknowledged. Only the main thread's
+   * heartbeats count, and not those that the standby thread sends while the main thread is busy.
    */
   readonly provenAt: Millis;
   /**
-   * Since this instant, no earlier leader has sent a round that a quorum acknowledged. None of the
-   * voters that elected this node has had a leader since then, and any quorum includes one of them.
-   * 0 unless this node is leader.
+   * An instant since which no earlier leader can have had a heartbeat acknowledged by a quorum.
+   * This is known because none of the voters that elected this node has had a leader since then,
+   * and every quorum includes one of those voters. It is 0 unless this node is leader.
    */
   readonly leaderlessSince: Millis;
   /** Rule R5: an entry of this term is committed and was handed out to be applied. */
@@ -141,9 +150,12 @@ export interface LeaseView {
 export interface Eligibility {
   readonly eligible: boolean;
   readonly reason: string;
-  /** Identifies a reason that the leader acts on. Opaque to the Raft core. */
+  /**
+   * A machine-readable form of `reason`, for the reasons that the leader acts on. The Raft core
+   * ignores it.
+   */
   readonly code?: string;
-  /** The member's rank for the control-plane VIPs. Absent if it lacks no BGP session. */
+  /** How many BGP sessions the member lacks for the control-plane VIPs. Absent if it lacks none. */
   readonly routeRank?: RouteRank;
 }
 
@@ -151,13 +163,14 @@ export interface Eligibility {
 export interface RouteRank {
   readonly current: number;
   /**
-   * The number that counts while the member holds a VIP. A session that was just lost is still
-   * counted as up.
+   * The number of missing sessions by which the member is judged while it holds a VIP. A session
+   * that was just lost still counts as up, so that a router's restart does not move the VIP.
    */
   readonly asHolder: number;
   /**
-   * The number that counts when a new holder is chosen. A session that has just come up is still
-   * counted as down.
+   * The number of missing sessions by which the member is judged as a possible new holder. A
+   * session that has just come up still counts as down, so that the member does not win a VIP
+   * merely by being the first to reconnect.
    */
   readonly asSuccessor: number;
 }

@@ -21,8 +21,8 @@ export function poolsOf(configMap: Field, defaults: PoolDefaults, remarks: Remar
   const entries = data.entries.filter(({ text }) => text !== '');
   if (entries.flatMap(({ text }) => text.split(',')).length > MAX_RANGES)
     throw refused(data, `the ConfigMap has more than ${MAX_RANGES} ranges`);
-  // If ranges overlap, the pool that is added first gets the shared addresses. The global pool is
-  // sorted first, so that it keeps them.
+  // If ranges overlap, only the one that is added first is kept. The global pool is sorted first,
+  // so that it keeps its ranges.
   const rank = ({ key }: Field): number => Number(!key.endsWith('-global'));
   for (const entry of entries.sort((a, b) => rank(a) - rank(b))) {
     const [, form, scope] = /^(cidr|range)-(.+)$/.exec(entry.key) ?? [];
@@ -49,8 +49,9 @@ export function poolsOf(configMap: Field, defaults: PoolDefaults, remarks: Remar
 }
 
 /**
- * Adds a pool without the addresses that earlier pools have. kube-vip lets ranges overlap, but in
- * the spec an address belongs to only one pool.
+ * Adds a pool. kube-vip lets ranges overlap, but in the spec an address belongs to only one pool.
+ * So a pool with the same ranges and interface as an earlier one is merged into it. Any other range
+ * that overlaps an earlier range is left out, with a finding.
  */
 function addPool(pools: PoolSpec[], pool: PoolSpec, entry: Field, remarks: Remark[]): void {
   const ranges = withinLimit(

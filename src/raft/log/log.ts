@@ -143,8 +143,10 @@ export class RaftLog {
   }
 
   /**
-   * The last position at or below `index` whose term is at most `term`: where a log that has `term`
-   * at `index` may still match this one. An unknown term counts as a possible match, with term 0.
+   * Another log has an entry of `term` at `index`, and the two logs may differ there. This returns
+   * the last position at which they can still match: the last one, at or below `index`, whose term
+   * is at most `term`. A position whose term is unknown counts as a possible match, and is returned
+   * with term 0.
    */
   findConflictByTerm(index: Index, term: Term): EntryId {
     const at = (i: Index): EntryId => ({ index: i, term: this.term(i) ?? 0 });
@@ -170,7 +172,11 @@ export class RaftLog {
     this.#committed = Math.max(this.#committed, index);
   }
 
-  /** Commits up to `id` only if the entry there has that term (Figure 8 of the Raft paper). */
+  /**
+   * Commits up to `id.index`, but only if the entry there has the term `id.term`. A leader passes
+   * its own term, because a quorum alone does not make an older entry safe (Figure 8 of the Raft
+   * paper).
+   */
   maybeCommit(id: EntryId): boolean {
     if (id.term === 0 || id.index <= this.#committed || !this.matches(id)) return false;
     this.commitTo(id.index);

@@ -24,7 +24,7 @@ export interface ProgressLimits {
   readonly maxInflightBytes: number;
 }
 
-/** One uninterrupted attempt to bring the member up to date. */
+/** The sending state since the last change between `probe`, `replicate` and `snapshot`. */
 interface Flow {
   readonly state: ProgressState;
   /** The index up to which the member's log was assumed to match when the flow began. */
@@ -44,15 +44,15 @@ export class Progress {
 
   /** The newest heartbeat round of this leadership that the member acknowledged; 0 for none. */
   ackedRound = 0;
-  /** When this leadership sent it the first heartbeat. */
+  /** When this leader sent the member its first heartbeat of this term. */
   firstHeartbeatAt: Millis | null = null;
-  /** When its last heartbeat ack arrived, on the leader's clock. */
+  /** When the member's last heartbeat ack arrived, on the leader's clock. */
   lastAckAt: Millis | null = null;
-  /** Since when its acks have been regular enough to sustain a lease. */
+  /** Since when the member's acks have come often enough that a lease could depend on them. */
   steadySince: Millis | null = null;
-  /** When its last reply of this term arrived. */
+  /** When the member's last reply of any kind arrived in this term. */
   lastHeardAt: Millis | null = null;
-  /** From its last heartbeat ack. */
+  /** Whether the member can hold a VIP, as it reported in its last heartbeat ack. */
   eligibility: Eligibility | null = null;
 
   #match: Index;
@@ -124,10 +124,10 @@ export class Progress {
    * Records that the member's log does not match at `rejected`, and matches at most up to `hint`.
    * Returns false for an outdated rejection, which is ignored.
    *
-   * In the state `replicate`, appends for any index above `match` may be in flight, so a rejection
-   * of any of them counts, and probing begins. In the other states, only a rejection of the index
-   * before `next` counts. A rejection at or below `match` never counts: no probe goes below
-   * `match`, so the same append would only be sent again.
+   * A rejection at or below `match` is always outdated, because the logs are known to match that
+   * far. Above `match`, it depends on the state. In `replicate`, many appends may be in flight, so
+   * any rejection counts, and probing begins. In the other states only the latest append matters,
+   * so `rejected` must be the index before `next`.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
     const isPipelined = this.state === 'replicate';
@@ -138,7 +138,10 @@ export class Progress {
     return true;
   }
 
-  /** Allows one more append, even into a full window, in case everything in flight was lost. */
+  /**
+   * Allows one more append, even if the limit of appends in flight is reached. All of those may
+   * have been lost, and no reply would then ever come.
+   */
   resumeFlow(): void {
     this.#flow.awaitsReply = false;
   }

@@ -26,8 +26,8 @@ export function propose(core: Core, type: EntryType, data: Uint8Array): ProposeR
   }
   if (leadership.retiring) return { ok: false, reason: 'conf-change-pending', leader };
   const size = leadership.uncommittedBytes + data.length;
-  // While nothing is uncommitted, a proposal of any size is admitted. Otherwise one that exceeds
-  // the limit by itself would be refused forever.
+  // While nothing is uncommitted, a proposal of any size is admitted. Without this exception, a
+  // single proposal that is larger than the limit could never be accepted.
   if (leadership.uncommittedBytes > 0 && size > core.config.maxUncommittedBytes) {
     return { ok: false, reason: 'too-much-uncommitted', leader };
   }

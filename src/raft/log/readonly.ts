@@ -37,7 +37,9 @@ export class ReadQueue {
     this.#waiting.push({ context, index });
   }
 
-  /** The round will confirm every read that arrived before it. */
+  /**
+   * Assigns all waiting reads to a round that has just started. A quorum's ack of it confirms them.
+   */
   roundStarted(round: number): void {
     for (const read of this.#waiting) this.#sent.push({ ...read, round });
     this.#waiting = [];

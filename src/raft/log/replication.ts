@@ -17,7 +17,7 @@ export function flush(core: Core, leadership: Leadership): void {
   for (const peer of core.tracker.all) {
     if (peer.id === core.id) continue;
     sendAppend(core, peer, peer.canBumpCommit(committed));
-    // Fill the in-flight window.
+    // Send appends until the member has everything, or no more may be in flight.
     while (sendAppend(core, peer, false));
   }
 }
@@ -36,9 +36,11 @@ export function sendAppend(core: Core, peer: Progress, evenIfEmpty: boolean): bo
 
 /**
  * Called after a heartbeat ack. If the member's log is behind, the appends in flight may have been
- * lost, so sending resumes. In the state `replicate`, the next append is sent, without entries if
- * too many are in flight. An unanswered probe is repeated without its entries, because its reply
- * may only be waiting for the member's disk.
+ * lost, so one more append is sent. It carries no entries in two cases:
+ *
+ * - In the state `replicate`, too many appends are already in flight.
+ * - In the state `probe`, the last probe is unanswered. The member may have its entries already,
+ *   and only be waiting for its disk before it replies.
  */
 export function resumeAppends(core: Core, peer: Progress): void {
   const unanswered = peer.state === 'probe' && peer.isPaused;
@@ -70,7 +72,7 @@ function pushAppend(core: Core, peer: Progress, prevTerm: Term, entries: readonl
 }
 
 function sendSnapshot(core: Core, peer: Progress): boolean {
-  // A snapshot is too expensive to send to an unreachable member.
+  // A snapshot is large, so it is sent only to a member that has replied recently.
   const heardAt = peer.lastHeardAt;
   if (heardAt === null || core.now - heardAt > core.timing.promiseMs) return false;
   const snapshot = core.log.snapshot();
@@ -94,8 +96,10 @@ export function handleAppendReply(core: Core, leadership: Leadership, m: AppendR
 }
 
 /**
- * After a rejection, the last index at which the follower's log can match. No entry of the leader
- * with a term above the follower's `hintTerm` can. A `hintTerm` of 0 means that it is unknown.
+ * After a rejection, returns the last index at which the follower's log can match the leader's. The
+ * follower's entries up to `hintIndex` have at most the term `hintTerm`, so the leader's entries
+ * with a higher term cannot match and are skipped. A `hintTerm` of 0 means that the follower does
+ * not know the term, and nothing is skipped.
  */
 function lastPossibleMatch({ log }: Core, { hintIndex, hintTerm }: AppendReply): Index {
   return hintTerm === 0 ? hintIndex : log.findConflictByTerm(hintIndex, hintTerm).index;
@@ -120,8 +124,9 @@ export function handleOwnAppend(core: Core, leadership: Leadership, index: numbe
 }
 
 /**
- * Commits what a quorum has stored, if it is of this term. An older entry is committed only by a
- * newer one, because even on a quorum it can be overwritten (Figure 8 of the Raft paper).
+ * Commits up to the last entry that a quorum has stored, but only if that entry is of the current
+ * term. An entry of an older term can still be overwritten although a quorum has it (Figure 8 of
+ * the Raft paper). It becomes committed together with a later entry of this term.
  */
 export function maybeCommit(core: Core): boolean {
   return core.log.maybeCommit({ term: core.term, index: core.tracker.committed() });

@@ -19,7 +19,7 @@ interface Stage {
 export class Unstable {
   #writing: Stage = { snapshot: null, entries: [] };
   #queued: Stage = { snapshot: null, entries: [] };
-  /** The index after the last entry of the log. Both offsets are derived from it. */
+  /** The index after the last entry of the log. `offset` and `offsetInProgress` derive from it. */
   #end: Index;
 
   /** `offset` is the index after the last durable entry. */
@@ -48,7 +48,7 @@ export class Unstable {
     return this.length === 0 && this.snapshot === null;
   }
 
-  /** The last index of the log, unless the whole log is durable. */
+  /** The last index of the log. Undefined if the whole log is durable, so that storage has it. */
   lastIndex(): Index | undefined {
     return this.isEmpty ? undefined : this.#end - 1;
   }

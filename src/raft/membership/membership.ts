@@ -71,9 +71,9 @@ export function applyConfChange(core: Core, change: ConfChange): MemberConfig {
     core.becomeFollower(core.term, null);
     return config;
   }
-  // `reconsider` cuts the lease to what the new voters have promised. It is skipped if only
-  // learners have changed, because it would also discard any time by which the standby thread has
-  // extended the lease (rule R15 in docs/design/lease.md).
+  // `reconsider` cuts the lease to what the new voters have promised. As a side effect, it discards
+  // any time by which the standby thread has extended the lease while the main thread was busy
+  // (rule R15 in docs/design/lease.md). So it is skipped if only learners have changed.
   if (!sameVoters(before, config)) leadership.lease.reconsider(core.tracker.ackedRound());
   if (leadership.transfer !== null && !config.voters.includes(leadership.transfer.to)) {
     leadership.transfer = null;
@@ -93,7 +93,9 @@ export function rejectConfChange(core: Core): void {
   maybeAutoLeave(core);
 }
 
-/** Leaves a joint configuration with `autoLeave` once no change is pending. */
+/**
+ * Proposes the end of a joint configuration, if it has `autoLeave` set and no change is pending.
+ */
 export function maybeAutoLeave(core: Core): void {
   const { leadership } = core;
   if (leadership === null || !isJoint(core.tracker.config) || !core.tracker.config.autoLeave)

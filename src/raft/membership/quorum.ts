@@ -30,7 +30,10 @@ export function committedIndexBy(config: QuorumConfig, ackedOf: (id: NodeId) => 
   return Math.min(majorityIndex(config.incoming, ackedOf), majorityIndex(config.outgoing, ackedOf));
 }
 
-/** Won once a quorum has granted its vote, lost once those that have not refused are no quorum. */
+/**
+ * An election is won once a quorum has granted its vote. It is lost once so many voters have
+ * refused that the remaining ones cannot form a quorum.
+ */
 export function voteResult(config: QuorumConfig, votes: ReadonlyMap<NodeId, boolean>): VoteResult {
   const isQuorum = (agrees: (id: NodeId) => boolean): boolean =>
     isMajority(config.incoming, agrees) && isMajority(config.outgoing, agrees);

@@ -46,7 +46,7 @@ export class ProgressTracker {
     return this.#progress.get(id);
   }
 
-  /** Activates `config`. New members are probed from `lastIndex`. */
+  /** Activates `config`. The search for where a new member's log matches begins at `lastIndex`. */
   setConfig(config: MemberConfig, lastIndex: Index): void {
     this.#config = config;
     this.#quorum = quorumConfig(config);

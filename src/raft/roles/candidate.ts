@@ -104,9 +104,9 @@ export function handleVoteReply(core: Core, m: VoteReply): void {
 }
 
 /**
- * A voter refused, so the vote may be split between candidates. If other voters are unreachable,
- * the election would never be decided. So the node retries soon, after allowing time for slower
- * replies.
+ * A voter has refused, so the votes may be split between candidates. If the remaining voters are
+ * unreachable, this election is never decided. The node therefore campaigns again soon, and waits
+ * only long enough for slower replies to arrive.
  */
 function retrySplitVote(core: Core): void {
   const { heartbeatMs, jitterMs } = core.timing;
@@ -114,8 +114,9 @@ function retrySplitVote(core: Core): void {
 }
 
 /**
- * A voter refused because of its promise. Retries as soon as enough promises have expired, rather
- * than after a full timeout. The reply may have a lower term, since a bound voter keeps its term.
+ * Handles a voter's refusal that is due to its promise to a leader. The candidate retries as soon
+ * as enough promises have expired, instead of after a full timeout. The reply may have a lower term
+ * than the request, because a voter does not adopt a candidate's term while its promise runs.
  */
 export function handlePromiseRefusal(core: Core, m: VoteReply): void {
   if (core.campaign === null || m.granted || m.promiseRemainingMs === 0) return;

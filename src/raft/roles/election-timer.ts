@@ -11,7 +11,8 @@ import type { Millis, NodeId } from '../types.ts';
 export const PRIORITY_LIMIT = 10;
 
 /**
- * The random delay of a retry that several nodes may make at the same time, to avoid split votes.
+ * The longest random delay before a campaign is retried. Several nodes may retry at the same time,
+ * and different delays keep them from splitting the vote.
  */
 export const RETRY_SPREAD_MS: Millis = 20;
 
@@ -30,15 +31,17 @@ export interface TimeoutInput {
 export function electionTimeout(input: TimeoutInput): Millis {
   const preference =
     Math.min(Math.max(input.priority, -PRIORITY_LIMIT), PRIORITY_LIMIT) / PRIORITY_LIMIT;
-  // The highest priority uses the first half of the jitter; the lowest is a whole jitter later.
+  // `spread` is the random wait as a fraction of the jitter. It lies between 0 and 1 at normal
+  // priority, between 0 and 0.5 at the highest, and between 1 and 2 at the lowest.
   const spread = preference > 0 ? input.draw * (1 - preference / 2) : input.draw - preference;
   const penalty = input.eligible ? 0 : input.promiseMs / 2;
   return input.promiseMs + spread * input.jitterMs + penalty;
 }
 
 /**
- * How long until enough promises have expired for a quorum to grant its votes; undefined if that
- * would not suffice. `owed` has the remaining promise of each voter that refused because of it.
+ * How long a candidate must wait until enough promises have expired for a quorum to vote for it.
+ * Undefined if it would have no quorum even after all of them have expired. `owed` maps each voter
+ * that refused because of a promise to the time that its promise still lasts.
  */
 export function retryAfter(
   config: QuorumConfig,

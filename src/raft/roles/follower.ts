@@ -1,6 +1,7 @@
 /**
- * The follower: appends the leader's entries and acknowledges its heartbeats. Before an ack is
- * sent, its promise is made (R1) and the longest unexpired promise is on disk (R2).
+ * The follower: appends the leader's entries and acknowledges its heartbeats. Before it sends an
+ * ack, it makes the promise that the heartbeat asks for (R1). It also waits until the length of its
+ * longest running promise is on disk, so that it can keep that promise after a restart (R2).
  *
  * A *promise* is a follower's commitment to the leader not to vote for a time E after a heartbeat.
  * The leader's lease rests on these promises. The rules (R1, R2, …) are in docs/design/lease.md.
@@ -77,8 +78,8 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
     term: core.term,
     round: m.round,
     // After a restart, a member cannot campaign until any promise that it made before has ended
-    // (R2). It reports itself as ineligible meanwhile, or a transfer to it would leave the VIP
-    // down.
+    // (R2). Meanwhile it reports that it cannot hold a VIP. If the leader handed over to it in that
+    // time, the VIP would be down until the member could campaign.
     eligibility: core.promise.isBoundByRestart(core.now) ? justStarted : core.eligibility,
   });
 }
@@ -86,9 +87,10 @@ function handleHeartbeat(core: Core, m: Heartbeat): void {
 function handleAppend(core: Core, m: Append): void {
   const { log } = core;
   const slice = { prev: { term: m.prevTerm, index: m.prevIndex }, entries: m.entries };
-  // An append that begins below the commit index is answered with that index, without a comparison:
-  // committed entries match every leader's log. cluster/history detects the exception, a disk that
-  // was restored to an earlier state.
+  // If an append begins below the commit index, the logs are not compared, and the reply says that
+  // they match up to the commit index. Raft guarantees that every leader has the committed entries.
+  // The guarantee fails only if a disk was restored to an earlier state, which cluster/history
+  // detects separately.
   const matched = m.prevIndex < log.committed ? log.committed : log.maybeAppend(slice, m.commit);
   if (matched === undefined) reject(core, m);
   else accept(core, m.from, matched);

@@ -1,7 +1,8 @@
 /**
  * The leader: renews the lease with heartbeat rounds, replicates entries and confirms reads. It
- * steps down after E without a quorum (rule R9). Otherwise a leader that can send but not receive
- * would renew its followers' promises indefinitely and could not be replaced.
+ * steps down if no quorum has acknowledged a round for the time E (rule R9). Without that rule, a
+ * leader that can send but not receive would renew its followers' promises indefinitely, and they
+ * could never replace it.
  *
  * A *round* is one heartbeat to all members. A *promise* is a follower's commitment to the leader
  * not to vote for a time E after a heartbeat. The leader's lease rests on these promises. The rules
@@ -46,7 +47,8 @@ export function becomeLeader(core: Core, { grantedPromiseMs, leaderlessSince }: 
     retiring: false,
     flushDue: true,
   };
-  // A leader knows the commit index only after committing an entry of its own term.
+  // Append an empty entry, because a leader knows the true commit index only after it has committed
+  // an entry of its own term.
   appendEntry(core, core.leadership, 'normal', noData);
   startRound(core, core.leadership);
 }
@@ -167,8 +169,8 @@ function handleHeartbeatReply(core: Core, leadership: Leadership, m: HeartbeatRe
 }
 
 /**
- * The longest gap between a member's heartbeat acks at which the leader would safely keep its lease
- * if it depended on that member.
+ * A member counts as steady while the gaps between its heartbeat acks are no longer than this. The
+ * leader could then keep its lease even if it needed that member for its quorum.
  */
 export function maxSteadyAckGap({ timing }: Core): Millis {
   return timing.promiseMs / 2;

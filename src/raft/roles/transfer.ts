@@ -66,8 +66,9 @@ function transferTarget(core: Core, leadership: Leadership): Progress | undefine
 }
 
 /**
- * Ends the lease and notifies all members, once the VIP is out of the kernel. The leader keeps
- * telling the target to campaign. Without a target, it steps down.
+ * Called once the VIP has been removed from the kernel. Ends the lease and notifies all members. In
+ * a transfer, the node stays leader for now, and keeps telling the target to campaign. If no
+ * transfer is in progress, it steps down at once.
  */
 export function releaseLease(core: Core): void {
   const { leadership } = core;
@@ -82,7 +83,10 @@ export function releaseLease(core: Core): void {
   if (transfer === null) core.becomeFollower(core.term, null);
 }
 
-/** Sends the release and TimeoutNow. Repeated each round, since either may be lost. */
+/**
+ * Sends the release to all members. The target gets it in a `timeout-now` message, which tells it
+ * to campaign. This is repeated at each heartbeat interval, because messages may be lost.
+ */
 export function repeatRelease(core: Core, leadership: Leadership): void {
   const release = { term: core.term, leader: core.id };
   leadership.heartbeatDueAt = core.now + core.timing.heartbeatMs;
@@ -97,8 +101,8 @@ export function repeatRelease(core: Core, leadership: Leadership): void {
 }
 
 /**
- * Ends a transfer that has timed out. Before the release, proposals resume. After it, the leader
- * steps down and this returns true.
+ * Ends a transfer that has timed out. If the lease has not been released yet, this node stays
+ * leader and accepts proposals again. If it has, the node steps down, and this returns true.
  */
 export function expireTransfer(core: Core, leadership: Leadership): boolean {
   if (leadership.transfer === null || core.now < leadership.transfer.giveUpAt) return false;

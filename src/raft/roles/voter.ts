@@ -62,8 +62,9 @@ function winsTieBreak(core: Core, m: VoteRequest): boolean {
 function blockedForMs(core: Core, m: VoteRequest): Millis {
   const owed = core.owedMs();
   if (owed > 0 || core.leadership === null || core.leadership.lease.released) return owed;
-  // This node still leads, but has no lease. It lets a real vote request depose it. It refuses a
-  // pre-vote until it would step down anyway, because granting that would start an election.
+  // This node still leads, but has no lease at present, so no promise keeps it from voting. It does
+  // not block a real vote request, which then deposes it. But it refuses pre-votes until it would
+  // step down anyway, because granting one would help to start an election.
   if (m.type === 'vote') return 0;
   return Math.max(
     1,

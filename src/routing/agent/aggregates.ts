@@ -9,9 +9,13 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 
 /**
- * The aggregates in place of which this member must announce a route for each VIP. Such an
- * aggregate contains a VIP for which the member fails the TCP probes, or the VIP of a `Local`
- * Service that the controller has not yet moved out of the pool.
+ * The aggregates that this member must not announce, because it would drop some of the traffic that
+ * they attract. It announces a route for each VIP instead. An aggregate is unsafe if it contains
+ * either of these:
+ *
+ * - A VIP for which the TCP probes through this member fail.
+ * - The VIP of a `Local` Service, which only members with one of its pods can serve. The controller
+ *   moves such a Service out of the pool, but has not done so yet.
  */
 export function unsafeAggregates(
   { spec, services }: Pick<ClusterState, 'spec' | 'services'>,

@@ -28,8 +28,9 @@ const HUNG_AFTER_MS: Millis = 4 * REPORT_EVERY_MS;
 const STOP_LIMIT_MS: Millis = 500;
 const HEARTBEATS_PER_STALL_LIMIT = 4;
 /**
- * The BGP process has a raised priority, but the threads of its garbage collector would not. On a
- * busy host, BFD would have to wait for them, so the collector runs on the main thread.
+ * The BGP process runs at a raised priority, but helper threads of the garbage collector would not.
+ * On a busy host, the main thread would wait for them, and send its BFD packets late. So the
+ * collector is made to run on the main thread.
  */
 const nodeFlags = ['--single-threaded-gc', '--max-old-space-size=128'];
 
@@ -45,7 +46,10 @@ export interface BgpProcessDeps {
 export class BgpProcess implements BgpAnnouncer {
   readonly #deps: BgpProcessDeps;
   readonly #sessions: SessionTracker;
-  /** The latest message on each subject, replayed to a new process. */
+  /**
+   * The latest message on each subject, such as the peers or one group's routes. All are sent again
+   * when the BGP process is restarted.
+   */
   readonly #desired = new Map<string, { readonly message: ToBgp; readonly json: string }>();
   readonly #supervisor: Supervisor<ToBgp, FromBgp>;
   #isReady = false;
@@ -90,7 +94,7 @@ export class BgpProcess implements BgpAnnouncer {
   }
 
   renew(group: string, deadline: Millis, isLasting = false): void {
-    // JSON has no infinity.
+    // The message is sent as JSON, which cannot express an infinite deadline.
     const finite = Math.max(0, Math.min(deadline, Number.MAX_SAFE_INTEGER));
     this.#set(`renew ${group}`, { kind: 'renew', group, deadline: finite, isLasting });
   }
@@ -150,7 +154,10 @@ export class BgpProcess implements BgpAnnouncer {
   }
 }
 
-/** Groups routes by attributes, which keeps the message small and the UPDATEs full. */
+/**
+ * Groups the routes that have the same attributes. That keeps the message to the BGP process small,
+ * and lets one BGP UPDATE carry many routes.
+ */
 function batchesOf(routes: readonly BgpRoute[]): RouteBatch[] {
   const batches = new Map<string, { attributes: RouteAttributes; addresses: string[] }>();
   for (const [attributes, sharing] of Map.groupBy(routes, (route) => route.attributes)) {

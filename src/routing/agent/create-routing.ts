@@ -8,7 +8,8 @@ import { Routing, type RoutingDeps } from './routing.ts';
 type Deps = Omit<RoutingDeps, 'bgp' | 'route' | 'interfacesTowards'> & { readonly log: Logger };
 
 export function createRouting(deps: Deps): Routing {
-  // Deferred, because a process may report a change while the VIPs are being placed.
+  // `onChange` is deferred to a microtask, because a process may report a change while the agent is
+  // in the middle of placing VIPs, which the callback would reenter.
   const common = { ...deps, onChange: () => queueMicrotask(deps.onChange) };
   const bgp = new BgpProcess(common);
   return new Routing({ ...common, bgp, route: new RouteProcess(common), interfacesTowards });

@@ -36,9 +36,9 @@ export interface RouteAnnouncerDeps {
   readonly announcementOf: (address: string) => Announcement;
   /** The addresses of this host's sessions with these peers of the spec. */
   readonly sessionsWith: (peers: readonly string[]) => readonly string[];
-  /** Whether the cluster state has this host announce the address in ECMP mode. */
+  /** Whether the cluster state lists this host among those that announce the address by ECMP. */
   readonly isNextHop: (address: string) => boolean;
-  /** Whether this host serves all VIPs in a prefix. */
+  /** Whether this host can serve all VIPs in a prefix, and so may announce them as one route. */
   readonly mayAggregate: (prefix: string) => boolean;
   /** Whether the address is in a subnet of this host, where clients bypass the router. */
   readonly isOnLink: (address: string) => boolean;
@@ -54,8 +54,9 @@ export class RouteAnnouncer implements VipAnnouncer {
   readonly #deps: RouteAnnouncerDeps;
   readonly #held = new Map<string, Held>();
   /**
-   * Lasting routes whose VIP this host has released, although the cluster state still has it
-   * announce the VIP. It is about to claim the VIP again, so the route stays for a grace period.
+   * The lasting routes of VIPs that this host has released, but that the cluster state still
+   * assigns to it. The host is about to claim such a VIP again, so the route stays for a grace
+   * period instead of being withdrawn and announced again.
    */
   readonly #lapsed = new Map<string, Held & { readonly timer: Timer }>();
   /** The channels that have routes. */
@@ -165,8 +166,9 @@ export class RouteAnnouncer implements VipAnnouncer {
   }
 
   /**
-   * Sends all changes of this turn of the event loop together. The delay is safe, because the
-   * fence, and not the order of route updates, keeps two hosts from serving a VIP.
+   * Sends all route changes of this turn of the event loop together. A withdrawal is thus slightly
+   * delayed. That is safe, because it is the fence that keeps two hosts from serving a VIP,
+   * whatever the order in which their routes change.
    */
   #publishSoon(): void {
     if (this.#isDirty) return;

@@ -46,13 +46,14 @@ const POLL_MS: Millis = 1_000;
 /** How long routers get to prefer other hosts before ECMP routes are withdrawn. */
 const GRACEFUL_SHUTDOWN_MS: Millis = 500;
 /**
- * A starting agent tells routers that its routes are complete (End-of-RIB) no sooner than this. By
- * then its log has caught up, and the leader has checked its service proxy.
+ * A starting agent tells routers that its routes are complete (End-of-RIB), upon which they drop
+ * any other route that they have kept from before the restart. The agent waits at least this long,
+ * so that its Raft log has caught up and the leader has checked its service proxy.
  */
 const MIN_RESTART_MS: Millis = 3_000;
 /**
- * It sends End-of-RIB no later than this. By then the host has claimed all VIPs that it can, even
- * without a quorum.
+ * A starting agent sends End-of-RIB after this long at the latest. By then the host has claimed all
+ * VIPs that it can, even without a quorum.
  */
 const MAX_RESTART_MS: Millis = 15_000;
 
@@ -64,7 +65,10 @@ export interface RoutingDeps extends UplinksDeps {
   readonly route: Pick<RouteProcess, 'configure' | 'problem' | 'setRoutes' | 'renew'>;
   readonly view: () => Pick<ClusterView, 'state' | 'selfId' | 'quorum' | 'divergence'>;
   readonly ipOf: (host: string) => string | null;
-  /** The file in which this member keeps a version of a password from a Secret. */
+  /**
+   * The path of the file in which this member stores a BGP password from a Kubernetes Secret. Each
+   * version of the password has its own file.
+   */
   readonly passwordFileOf: (version: string) => string;
   /** Whether the whole host is shutting down. False if that is still unknown after `limitMs`. */
   readonly isHostShuttingDown: (limitMs: Millis) => Promise<boolean>;
@@ -94,8 +98,9 @@ export class Routing {
   /** This host's peers in the spec. */
   #peers: readonly BgpPeerSpec[] = [];
   /**
-   * Whether sessions with the peers from Kubernetes BGPPeer resources may start. Those peers must
-   * not get the control-plane VIPs, so they wait until those routes are limited to the other peers.
+   * Whether sessions may start with the peers that come from Kubernetes BGPPeer resources. Such
+   * peers must never get the routes of control-plane VIPs. Their sessions therefore start only
+   * after those routes have been restricted to the peers that the operator has put in the spec.
    */
   #admitsResources = false;
   #unsafeAggregates: ReadonlySet<string> = new Set();
@@ -159,24 +164,27 @@ export class Routing {
   }
 
   /**
-   * Why this host cannot announce the address, or null. A session that is down is normally no such
-   * reason, because the router may have kept the routes. It only worsens the host's rank.
+   * Why this host cannot announce the address, or null if it can. A BGP session that is down
+   * normally does not count as such a problem, because the router may have kept the routes. It only
+   * worsens the host's rank.
    */
   problem(address: string, { announce, ecmp, arp, peers }: Announcement): string | null {
-    // A pool with both ECMP and ARP can be held without a BGP session: other hosts announce their
-    // own routes, and clients on the link need none.
+    // For a pool with both ECMP and ARP, the holder needs no BGP session. Routed clients reach the
+    // VIP through the routes of other hosts, and clients on the link reach the holder by ARP.
     if (announce === undefined || (ecmp && arp && announce === 'bgp')) return null;
     const family = ipFamily(address) ?? 4;
     if (announce === 'route') return this.#deps.route.problem(family);
-    // A stopping agent closes its sessions for a graceful restart, but still serves its VIPs.
+    // A stopping agent closes its sessions for a graceful restart. That is no problem to report,
+    // because the routers keep its routes and it still serves its VIPs.
     if (this.#isLeaving) return null;
     const only = peers ?? this.#vips.get(address)?.peers;
     const wanted = only && this.#sessionsWith(only);
     const sessions = this.#deps.bgp.sessions().filter(({ peer }) => wanted?.includes(peer) ?? true);
     if (sessions.length === 0) return `this host has no BGP peer${peers ? ' of this pool' : ''}`;
     if (sessions.some(({ families }) => families.includes(family))) return null;
-    // If the session is merely down, the host's rank tells the leader so. Older leaders ignore
-    // ranks, so until all members support them, the missing session is reported as a problem.
+    // A session that is merely down is reported to the leader through the host's rank, and not as a
+    // problem. But leaders of older versions ignore ranks. So while any member runs such a version,
+    // the missing session is reported as a problem after all.
     const isRanked = clusterSupports(this.#deps.view().state, 'route-ranks');
     if (isRanked && this.#sessionRanks.awaitsSession(family, wanted)) return null;
     return `no BGP session for IPv${family} is established (see \`holdfast bgp status\`)`;
@@ -201,13 +209,13 @@ export class Routing {
   }
 
   /**
-   * Prepares the routers for the agent's stop. Where graceful restart applies, routers keep this
-   * host's routes. All other routes get the graceful shutdown community (RFC 8326), so that routers
-   * prefer other hosts. The VIPs are still served afterwards.
+   * Prepares the routers for the agent's stop. This host still serves its VIPs when this returns.
+   * Where graceful restart applies, routers keep this host's routes. All other routes get the
+   * graceful shutdown community (RFC 8326), so that routers prefer other hosts.
    *
-   * If the whole host is shutting down, no graceful restart begins, because routers would send it
-   * clients for a minute after it is off. Finding that out runs within the wait that routers get to
-   * switch to other hosts, so it never delays the handover that follows.
+   * If the whole host is shutting down, no graceful restart begins, because routers would keep
+   * sending clients to the host for a minute after it is off. The check for a shutdown adds no
+   * delay: it runs during the time that routers are given anyway to switch to other hosts.
    */
   async leave(): Promise<void> {
     const { bgp, clock, view } = this.#deps;
@@ -225,8 +233,9 @@ export class Routing {
     if (kept.size > 0 && !isShutdown) bgp.beginRestart();
     bgp.setGracefulShutdown(true);
     await routersHaveSwitched;
-    // The spec enables graceful restart for the `lost` pools, so the leader would expect their
-    // routes to stay. They will not, so this host reports the worst rank for those pools.
+    // The spec enables graceful restart for the `lost` pools, so the leader expects routers to keep
+    // this host's routes. But they will not, because the host is shutting down or the routers lack
+    // graceful restart. To tell the leader so, this host reports the worst rank for those pools.
     this.#ranks = { ...this.#ranks, pools: [...this.#ranks.pools, ...lost.flatMap(unroutedRanks)] };
   }
 
@@ -237,8 +246,9 @@ export class Routing {
   }
 
   /**
-   * Whether a router of the pool may keep its routes in a restart. False if all its sessions are
-   * established and no router has offered graceful restart.
+   * Whether any of the pool's routers might keep this host's routes during a graceful restart. A
+   * router whose session is down counts as one that might. So the result is false only if all
+   * sessions are established and no router has offered graceful restart.
    */
   #mayKeep({ peers }: PoolSpec): boolean {
     const wanted = peers && this.#sessionsWith(peers);
@@ -327,7 +337,7 @@ export class Routing {
 
   /**
    * Stores this host's peers, and the aggregate prefixes that it must not announce. Both can change
-   * while the spec does not. Returns whether the peers have changed.
+   * without any change of the spec. Returns whether the peers have changed.
    */
   #select(peers: readonly BgpPeerSpec[], unsafe: ReadonlySet<string>): boolean {
     const hasOtherPeers = !sameData(peers, this.#peers);
@@ -378,8 +388,9 @@ export class Routing {
     const { vips } = spec;
     const peers = new Map<string, BgpPeer>();
     /**
-     * The addresses of the peers that Kubernetes does not own. They come first in `specs`, and a
-     * BGPPeer resource with the same address never replaces one.
+     * The addresses of the peers that the operator has put in the spec, as opposed to those from
+     * Kubernetes BGPPeer resources. They come first in `specs`, so that a later BGPPeer with the
+     * same address can be recognized and is not allowed to replace them.
      */
     const ofSpec = new Set<string>();
     this.#alarms = [];
@@ -450,7 +461,9 @@ export class Routing {
     return (
       this.#vips.get(address) ??
       spec.pools?.find((pool) => pool.name === name && poolContains(pool, address)) ??
-      // The controller has not yet moved the allocation to the pool that now has its address.
+      // The pool that the VIP was allocated from may no longer have its address, and the controller
+      // may not have updated the allocation yet. So also look for the pool that has the address
+      // now.
       spec.pools?.find((pool) => poolContains(pool, address)) ??
       {}
     );
@@ -462,7 +475,7 @@ function restartAlarm(peer: string, why: string): RoutingAlarm {
   return { code: 'bgp-graceful-restart-off', subject: peer, message };
 }
 
-/** Each family among these addresses or ranges, with one of them. */
+/** For each address family among these addresses or ranges, returns the family and one example. */
 function onePerFamily(addresses: readonly string[]): readonly [IpFamily, string][] {
   return [...new Map(addresses.map((it): [IpFamily, string] => [it.includes(':') ? 6 : 4, it]))];
 }

@@ -13,11 +13,14 @@ import { UNROUTED } from '../../cluster/route-rank.ts';
 import type { RouteRank } from '../../raft/types.ts';
 import type { BgpPeer, BgpSessionStatus } from '../bgp/ports.ts';
 
-/** The delay before a lost session counts. It lets the other members report the same loss. */
+/**
+ * The delay before a lost session counts against a holder. If the router itself has failed, the
+ * other members report the same loss in this time, so none of them looks better.
+ */
 export const LOSS_COUNTS_AFTER_MS: Millis = 1_000;
 /**
- * The delay before a new session counts. It is longer than the pause between connection attempts,
- * so that the other members can reconnect too.
+ * The delay before a new session counts in favor of a possible successor. It is longer than the
+ * pause between connection attempts, so that the other members have reconnected too by then.
  */
 export const GAIN_COUNTS_AFTER_MS: Millis = 5_000;
 
@@ -88,8 +91,9 @@ function firstEntry(peer: BgpPeer, now: Millis): Entry {
 }
 
 /**
- * The delay before a lost session counts. If a router goes silent, the members' hold timers expire
- * up to one keepalive interval (a third of the hold time) apart, so that interval is added.
+ * The delay before a lost session counts. If a router goes silent, the members notice at different
+ * times, because their hold timers expire up to one keepalive interval (a third of the hold time)
+ * apart. For a session that was lost in that way, the delay is longer by that interval.
  */
 function lossDelayMs(peer: BgpPeer, session: BgpSessionStatus | undefined): Millis {
   const skewMs = session?.reason === 'hold-timer-expired' ? (peer.holdTimeSeconds * 1_000) / 3 : 0;

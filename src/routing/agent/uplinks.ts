@@ -1,7 +1,7 @@
 /**
  * Finds the *uplinks*, the interfaces on which routed traffic can arrive: those with a default
- * route, or a route to a BGP peer or a voter. The fence for routed VIPs is attached to these. Other
- * interfaces must not get it, because pods reach the VIP through them.
+ * route, or a route to a BGP peer or a voter. The fence for routed VIPs is attached only to these.
+ * Pods reach the VIP through the other interfaces, where a fence would block them.
  */
 import type { AddressTable, Link } from '../../vip/ports.ts';
 
@@ -63,7 +63,7 @@ export class Uplinks {
     return this.#indexes.size > before;
   }
 
-  /** Returns whether there was an uplink. */
+  /** Forgets all uplinks, and returns whether there were any. */
   clear(): boolean {
     const hadAny = this.#indexes.size > 0;
     this.#indexes.clear();

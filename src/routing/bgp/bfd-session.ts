@@ -1,10 +1,11 @@
 /**
  * One BFD session in asynchronous mode and the active role (RFC 5880, section 6.8).
  *
- * The session must stay up while the agent restarts with BGP graceful restart, because BIRD 2.0
- * drops the routes even if the session ends in the planned way (AdminDown). So the stopping process
- * *pauses* it, by lengthening the router's detection time (RFC 5882, section 4.3.2.2). The next
- * process *resumes* it, with the session ID (discriminator) that the router still sends.
+ * While the agent restarts with BGP graceful restart, the router must go on seeing the BFD session
+ * as up. BIRD 2.0 drops the routes whenever the session ends, even in the planned way (AdminDown).
+ * So the stopping process *pauses* the session: it tells the router to wait much longer for the
+ * next packet (RFC 5882, section 4.3.2.2). The next process *resumes* the session, with the session
+ * ID (discriminator) that it finds in the router's packets.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { intBetween, type Prng } from '../../base/prng.ts';
@@ -14,10 +15,11 @@ import type { BfdSettings } from './ports.ts';
 /** The shortest transmit interval of a session that is not up. */
 const SLOW_INTERVAL_MS: Millis = 1_000;
 /**
- * A new session begins with a packet in state Down. If the router still has the previous process's
- * session, that packet would end it, and the routes with it. So a session that may be resumed first
- * listens for this many intervals. The router's first packet ends the wait. The wait is limited,
- * because a passive router without a session sends nothing until it gets a packet in state Down.
+ * How many intervals a session that may be resumed listens before it sends anything. A new session
+ * normally begins with a packet in state Down. If the router still has the previous process's
+ * session, that packet would end it, and the router would drop the routes. Listening ends with the
+ * router's first packet. It needs this limit, because a passive router without a session sends
+ * nothing until it gets a packet.
  */
 const LISTEN_INTERVALS = 3;
 const Diagnostic = { none: 0, expired: 1, neighborDown: 3, pathDown: 5, adminDown: 7 } as const;
@@ -26,7 +28,10 @@ export interface BfdDeps {
   readonly clock: Clock;
   readonly random: Prng;
   readonly send: (packet: Buffer) => void;
-  /** @param hasFailed the session was up, and was not disabled by the peer (RFC 5882, 3.2). */
+  /**
+   * @param hasFailed true if the session was up and has broken. False if the peer has disabled it
+   *   on purpose, which is no sign of a failure (RFC 5882, 3.2).
+   */
   readonly onChange: (hasFailed: boolean) => void;
 }
 
@@ -39,7 +44,7 @@ export class BfdSession {
   #pausedTxMs: Millis | null = null;
   #state: BfdState = 'down';
   #diagnostic: number = Diagnostic.none;
-  /** The peer's latest packet, until the detection time expires. */
+  /** The peer's latest packet. It is forgotten if no other follows within the detection time. */
   #remote: BfdPacket | null = null;
   #isPolling = false;
   #sentAt: Millis = Number.NEGATIVE_INFINITY;
@@ -94,7 +99,10 @@ export class BfdSession {
     if (this.isUp) this.#transmit();
   }
 
-  /** Sends a last packet, unless paused. `down` is a failure, and `admin-down` is planned. */
+  /**
+   * Ends the session with a last packet in `state`: `down` for a failure, or `admin-down` for a
+   * planned stop. A paused session sends no such packet, so that the router keeps it up.
+   */
   stop(state: 'down' | 'admin-down'): void {
     this.#transmitTimer?.cancel();
     this.#detectionTimer?.cancel();

@@ -1,13 +1,15 @@
 /**
- * The core of the BGP process: announces each group of routes until the deadline of its lease or
- * grant, and only while the agent is alive.
+ * The core of the BGP process. It announces each group of routes until the deadline of the group's
+ * lease or grant, and only while the agent is alive.
  *
- * When the agent is silent for the BFD detection time, its routes are withdrawn by UPDATE. BFD and
- * the sessions go down only a second later, because routers refuse a lost session for a while (BIRD
- * for a minute by default), which would turn a short stall into a long outage.
+ * If the agent is silent for the BFD detection time, this process withdraws the routes with an
+ * UPDATE. It ends the BFD and BGP sessions only if the silence lasts a second longer. Routers
+ * refuse to reopen a lost session for a while (BIRD for a minute by default), so ending the
+ * sessions at once would turn a short stall into a long outage.
  *
- * The agent marks a group as *lasting* if the kernel serves its VIPs without the agent. Such routes
- * stay until their deadline, and keep the sessions up until then.
+ * The exception is a group that the agent marks as *lasting*, because the kernel serves its VIPs
+ * without the agent. Its routes stay until their deadline even if the agent is silent, and the
+ * sessions stay up for that long too.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -24,7 +26,10 @@ import {
 import { type Path, type RouteTable, routesFor } from './rib-out.ts';
 import { CLOSE_DELAY_MS } from './session.ts';
 
-/** Timers fire slightly late, so deadlines are made earlier by this much. */
+/**
+ * Timers fire slightly late. Each deadline is made earlier by this much, so that routes are still
+ * withdrawn in time.
+ */
 const TIMER_SLACK_MS: Millis = 5;
 const CLOSE_AFTER_STALL_MS: Millis = 1_000;
 const MAX_TIMER_MS: Millis = 60_000;
@@ -49,7 +54,7 @@ export class BgpDaemon {
   #hasOfferedRestart = false;
   #peers: readonly BgpPeer[] = [];
   #isShuttingDown = false;
-  /** The batches in `#table`; null forces a rebuild. */
+  /** The batches from which `#table` was built. Null forces the table to be rebuilt. */
   #active: readonly RouteBatch[] | null = null;
   #table = buildTable([], false);
   #agent: 'alive' | 'stalled' | 'hung' = 'alive';

@@ -14,7 +14,10 @@ import { ignoreStopSignals, parentChannel } from '../../process/parent.ts';
 import { BgpDaemon } from './daemon.ts';
 import type { FromBgp, ToBgp } from './protocol.ts';
 
-/** Reads pending input before each timer, so that waking late is not mistaken for a timeout. */
+/**
+ * Wraps a clock so that pending input is read before a timer's callback runs. If this process wakes
+ * late, a packet that arrived in time is then handled first, and cancels the timeout.
+ */
 function inputFirst(clock: Clock): Clock {
   return {
     ...clock,

@@ -17,8 +17,9 @@ const retry = { firstMs: 250, maxMs: 3_000, factor: 1.5 };
 /** A session that lasted this long resets the backoff. */
 const STABLE_AFTER_MS: Millis = 3_000;
 /**
- * After an AS mismatch, routers refuse connections for a while. For this long, the mismatch stays
- * the reported failure, because "refused" would hide the cause.
+ * After a session has failed because of a wrong AS number, routers refuse connections for a while.
+ * For this long, the wrong AS number is still reported as the reason, because reporting "refused"
+ * would hide the real cause.
  */
 const KEEP_MISMATCH_MS: Millis = 300_000;
 const BFD_RETRY_MS: Millis = 5_000;
@@ -52,8 +53,9 @@ export class Neighbor {
     readonly ends: string;
   } | null = null;
   /**
-   * Whether the previous process may have left a BFD session up for a graceful restart. This is
-   * decided in the constructor, because the restart can end before the first connection starts BFD.
+   * Whether the previous BGP process may have left a BFD session up for a graceful restart, which
+   * this neighbor should then resume. The constructor records this, because BFD starts only with
+   * the first connection, and by then the agent may no longer count as restarting.
    */
   readonly #mayResumeBfd: boolean;
   #bfdError: { readonly message: string; readonly retryTimer: Timer } | null = null;

@@ -1,4 +1,7 @@
-/** The sockets that BGP and BFD sessions use. No callback runs during a call or after `close`. */
+/**
+ * The sockets that BGP and BFD sessions use. Their callbacks never run synchronously from within
+ * one of their methods, and never after `close`.
+ */
 import type { BfdSocket } from '../../linux/sockets/bfd-sockets.ts';
 import type { Connection, ConnectionEvents } from '../../linux/sockets/bgp-connection.ts';
 import type { BgpPeer } from './ports.ts';

@@ -31,8 +31,9 @@ export interface BgpPeer {
   readonly passwordFile?: string;
   readonly bfd?: BfdSettings;
   /**
-   * If set, this peer's BFD detection time is left out of `stallLimitMs`, the silence of the agent
-   * after which routes are withdrawn. That limit applies to the routes of all peers.
+   * If the agent stalls, the routes to all peers are withdrawn after the shortest BFD detection
+   * time of any peer (`stallLimitMs`). This flag leaves this peer out of that minimum, so that its
+   * BFD settings cannot affect the routes to other peers.
    */
   readonly ignoresStalls?: true;
   /** Offers graceful restart (RFC 4724), in which the router keeps the routes for this long. */
@@ -101,23 +102,24 @@ export interface BgpSessionStatus {
 }
 
 /**
- * The agent calls this on the thread that renews the lease. So no call blocks, and a call that
- * changes nothing sends nothing to the BGP process.
+ * The agent calls these methods on the thread that renews the lease, and must not be held up. So no
+ * method blocks, and a call that changes nothing sends nothing to the BGP process.
  */
 export interface BgpAnnouncer {
   /** Starts the process with the first peer and stops it with the last. */
   setPeers(peers: readonly BgpPeer[]): void;
   /**
-   * Replaces the routes of a group, which share one deadline (a lease or a grant). The deadline is
-   * kept; a new group announces nothing until {@link renew}.
+   * Replaces the routes of a group. A group is the routes of one lease or grant, which share a
+   * deadline. An existing group keeps its deadline. A new group has none, and so announces nothing
+   * until {@link renew} is called.
    */
   setRoutes(group: string, routes: readonly BgpRoute[]): void;
   /**
    * Sets the time, on the agent's clock, at which the group's routes are withdrawn, even if the
    * agent hangs.
    *
-   * @param isLasting keeps the routes until the deadline in any case. Otherwise they are withdrawn
-   *   earlier if the agent is silent for the BFD detection time.
+   * @param isLasting if false, the routes are also withdrawn before the deadline, as soon as the
+   *   agent has been silent for the BFD detection time. If true, they stay until the deadline.
    */
   renew(group: string, deadline: Millis, isLasting?: boolean): void;
   /**
@@ -125,7 +127,10 @@ export interface BgpAnnouncer {
    * they kept through its graceful restart.
    */
   endRestart(): void;
-  /** Ends the sessions with graceful restart so that their routes stay. Precedes {@link stop}. */
+  /**
+   * Closes the sessions that use graceful restart in such a way that their routers keep the routes.
+   * Call it before {@link stop}.
+   */
   beginRestart(): void;
   /** RFC 8326: while on, all routes carry GRACEFUL_SHUTDOWN and local preference 0. */
   setGracefulShutdown(isOn: boolean): void;

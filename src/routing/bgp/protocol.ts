@@ -33,7 +33,8 @@ export type FromBgp =
   /** Sent at the start, after each change, and every {@link REPORT_EVERY_MS}. */
   | { readonly kind: 'sessions'; readonly sessions: readonly SessionReport[] }
   /**
-   * The agent is back after a stall, during which all groups without `isLasting` were withdrawn.
+   * Tells the agent, once it is heard from again, that it was silent for `forMs`. Meanwhile the
+   * routes of all groups were withdrawn, except for groups that were renewed with `isLasting`.
    */
   | { readonly kind: 'stalled'; readonly forMs: Millis };
 

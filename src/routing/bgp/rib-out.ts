@@ -1,4 +1,7 @@
-/** What one peer has been sent in one family (Adj-RIB-Out), and the UPDATEs to change it. */
+/**
+ * Remembers which routes of one address family a peer has been sent (its Adj-RIB-Out), and computes
+ * the UPDATE messages that bring the peer up to date.
+ */
 import type { IpFamily } from '../../base/ip.ts';
 import type { RouteAttributes } from './ports.ts';
 import { encodeAnnouncements, encodeWithdrawals, type PathContext } from './updates.ts';

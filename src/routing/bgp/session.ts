@@ -25,7 +25,8 @@ import { RibOut, type RouteTable } from './rib-out.ts';
 import { encodeEndOfRib, type PathContext } from './updates.ts';
 
 /**
- * Longer than an ARP resolution takes to fail, so that the kernel's more precise error comes first.
+ * How long to wait for the TCP connection. It is longer than ARP takes to give up, so that an
+ * absent router is reported with the kernel's more precise error instead of as a timeout.
  */
 const CONNECT_TIMEOUT_MS: Millis = 4_000;
 const OPEN_TIMEOUT_MS: Millis = 30_000;
@@ -47,7 +48,7 @@ export interface SessionDeps {
   readonly clock: Clock;
   readonly network: BgpNetwork;
   readonly routes: () => RouteTable;
-  /** Whether the agent has yet to set all routes since its start. */
+  /** Whether the agent has just started, and has not yet given this process all its routes. */
   readonly isRestarting: () => boolean;
   readonly onEstablished: () => void;
   /** The session has closed itself. */
@@ -163,8 +164,9 @@ export class Session {
   #nextHop(family: IpFamily): Pick<PathContext, 'nextHop' | 'linkLocalNextHop'> | null {
     const { ip, zone } = splitZone(this.localAddress);
     const { 4: ipv4, 6: ipv6 } = this.#nextHops;
-    // IPv4 routes get an IPv6 next hop, if the peer allows it, when this host has no IPv4 address
-    // or the peer is link-local. Such a peer may have no route to this host's IPv4 address.
+    // IPv4 routes get an IPv6 next hop in two cases, provided that the peer allows it. Either this
+    // host has no IPv4 address, or the peer is reached at a link-local address and so may have no
+    // route to this host's IPv4 address.
     const usesIpv6 = family === 6 || (this.#extendedNextHop && (zone !== null || ipv4 === null));
     if (usesIpv6 && zone !== null) return { nextHop: ipv6 ?? ip, linkLocalNextHop: ip };
     const nextHop = usesIpv6 ? ipv6 : ipv4;
@@ -232,8 +234,9 @@ export class Session {
   }
 
   /**
-   * Sends the routes, and checks their next hops periodically. A next hop other than the session's
-   * own local address, such as an IPv6 address for an IPv4 session, can appear or change meanwhile.
+   * Sends the routes, and keeps their next hops current. If the next hop is the session's own local
+   * address, it cannot change during the session. Any other next hop, such as an IPv6 address on an
+   * IPv4 session, can appear or change, and so is looked up again periodically.
    */
   #followNextHops(): void {
     this.sync();
@@ -294,11 +297,15 @@ export class Session {
   }
 }
 
-/** An IPv4 address as it is, or the FNV-1a hash of an IPv6 address (RFC 6286 allows any but 0). */
+/**
+ * Derives a router ID from an address. An IPv4 address is used as it is. An IPv6 address is hashed
+ * with FNV-1a, which is valid because RFC 6286 allows any ID except 0.
+ */
 function routerIdOf(address: string): number {
   const bytes = Buffer.from(defined(parseIp(address), `address ${address}`));
   if (bytes.length === 4) return bytes.readUInt32BE(0);
   const hash = bytes.reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5);
-  // Some routers still insist on a unicast address, so the result is in 128.0.0.0/2.
+  // Some routers still require the ID to look like a unicast IPv4 address, so the hash is mapped
+  // into 128.0.0.0/2.
   return 0x80000000 + (hash >>> 2);
 }

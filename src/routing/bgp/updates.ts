@@ -77,7 +77,10 @@ export function encodeWithdrawals(addresses: readonly string[], family: IpFamily
   return pack(addresses, (nlri) => withdrawal(family, nlri));
 }
 
-/** RFC 4724: a restarting router may defer route selection until it gets this marker. */
+/**
+ * Encodes the End-of-RIB marker, which says that all routes of the family have been sent. A
+ * restarting router may wait for it before it selects routes (RFC 4724).
+ */
 export function encodeEndOfRib(family: IpFamily): Buffer {
   return withdrawal(family, empty);
 }
@@ -88,8 +91,9 @@ function withdrawal(family: IpFamily, nlri: Buffer): Buffer {
 }
 
 /**
- * The length of a backup route's AS path, where a normal route has 1. The backup thus loses to
- * another cluster's route even if that one crosses two more ASes, as in a leaf-spine network.
+ * The length of a backup route's AS path. A normal route's path has length 1, and routers prefer
+ * the shorter path. With 4, the backup loses to another cluster's normal route even if that route
+ * crosses two more ASes on its way, as in a leaf-spine network.
  */
 const BACKUP_PATH_LENGTH = 4;
 

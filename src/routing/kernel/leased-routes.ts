@@ -5,7 +5,10 @@ export interface RouteTable {
   /** Both `add` and `remove` are idempotent. */
   add(address: string): void;
   remove(address: string): void;
-  /** Called for VIPs that the agent has not released by their deadline, before their routes go. */
+  /**
+   * Called with the VIPs whose deadline has passed without the agent releasing them, just before
+   * their routes are removed.
+   */
   expire(addresses: readonly string[]): void;
 }
 

@@ -1,7 +1,9 @@
 /**
- * The process that owns the routes of `announce: route`. Linux has no expiry for IPv4 routes, so
- * they point to a TUN device, which the kernel removes with this process. If the agent hangs, this
- * process withdraws them at their deadline. If this process hangs too, a kernel timer kills it.
+ * The process that owns the kernel routes of VIPs with `announce: route`. These routes must not
+ * outlive their lease or grant, but Linux has no expiry for IPv4 routes. So if the agent hangs,
+ * this process removes them at their deadline. If this process hangs too, a kernel timer kills it.
+ * The routes point to a TUN device that the kernel removes when this process ends, and they
+ * disappear with the device.
  */
 
 import { type Millis, systemClock, type Timer } from '../../base/clock.ts';
@@ -28,7 +30,10 @@ let routes: LeasedRoutes | null = null;
 let timer: Timer | null = null;
 let isScheduled = false;
 
-/** Runs after pending messages, so that a late timer does not overtake a renewal. */
+/**
+ * Updates the routes only after the pending messages have been read. If a timer fires late, a
+ * renewal that is already waiting then still saves its routes from being removed.
+ */
 function reconcileSoon(): void {
   if (isScheduled) return;
   isScheduled = true;

@@ -15,11 +15,15 @@ import {
 } from './operations.ts';
 
 /**
- * Long enough for a change that is forwarded to the leader, waits there for a quorum, and gives up.
+ * The default timeout of a call. It is long enough for a change to be forwarded to the leader and
+ * to time out there for lack of a quorum, so that the user sees the leader's error.
  */
 const DEFAULT_TIMEOUT_MS: Millis = 10_000;
 
-/** `status` never waits for a quorum, and a stalled agent must not make it slow. */
+/**
+ * The timeout for this member's own status. It can be short, because that status never waits for a
+ * quorum. It has to be, so that `holdfast status` stays fast if the agent is stalled.
+ */
 const LOCAL_STATUS_TIMEOUT_MS: Millis = 250;
 
 /** The agent must be running. Operations throw the errors listed at `connectAdmin`. */

@@ -23,7 +23,10 @@ export async function connectAdmin(options: AdminOptions): Promise<AdminConnecti
   return adminCalls(options);
 }
 
-/** Checks that the socket is listening and accessible, which gRPC reports only as text. */
+/**
+ * Checks that the socket is listening and accessible. A plain connection gives an error code for
+ * these failures, whereas gRPC describes them only in text.
+ */
 function probeSocket(socketPath: string): Promise<void> {
   return new Promise((resolve, reject) => {
     const socket = connect({ path: socketPath });

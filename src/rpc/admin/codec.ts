@@ -1,4 +1,4 @@
-/** Encodes and decodes admin operations as their records (operations.ts) describe. */
+/** Encodes and decodes the requests and replies of admin operations, as operations.ts defines. */
 import { AdminService, Document } from '../../../proto/gen/admin.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Work } from '../../base/slices.ts';
@@ -20,7 +20,10 @@ export interface WireOperation<Args, Result> {
   readonly readReply: (bytes: Uint8Array) => Result;
 }
 
-/** The generated code for one method. The type of `operations` checks that the messages fit. */
+/**
+ * The generated code for one gRPC method. Its messages can be `unknown` here, because the type of
+ * the `operations` table already checks that each codec fits its method.
+ */
 interface Method {
   readonly path: string;
   requestSerialize(message: unknown): Uint8Array;

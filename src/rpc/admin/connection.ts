@@ -7,7 +7,7 @@ import type { Operations } from '../../cluster/operations.ts';
 export interface AdminOptions {
   readonly socketPath: string;
   readonly clock: Clock;
-  /** For every call except the local status. */
+  /** The timeout for every call, except the call for this member's own status. */
   readonly timeoutMs?: Millis;
   /**
    * The timeout for the local status. It is short by default, because callers can read the state

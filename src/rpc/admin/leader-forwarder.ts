@@ -19,7 +19,7 @@ import {
   operationsBy,
 } from './operations.ts';
 
-/** How long to look for a leader: several elections. */
+/** How long to keep looking for a leader. This is time enough for several elections. */
 const LEADER_PATIENCE_MS: Millis = 3_000;
 const RETRY_MS: Millis = 50;
 
@@ -55,8 +55,9 @@ export class Forwarder {
   readonly operations: Operations = operationsBy((name, args) => this.perform(name, args, true));
 
   /**
-   * The operations of one member, without forwarding. If it is unknown or unreachable, they reject
-   * with `peer-unreachable` and have no effect.
+   * Returns the operations of the member `id`, which does not forward them to the leader. If that
+   * member is unknown or unreachable, each operation rejects with `peer-unreachable` and has no
+   * effect.
    */
   operationsOf(id: string): Operations {
     if (id === this.#options.tls.nodeId) return this.#options.forwarded;

@@ -22,7 +22,7 @@ const MAX_PATH_BYTES = 107;
 /** The credentials of a connected process. */
 export interface LocalPeer {
   readonly uid: number;
-  /** `all`: root or our own user. `read`: the group. */
+  /** `all` is for root and the agent's own user. `read` is for members of the socket's group. */
   readonly access: 'all' | 'read' | 'none';
 }
 
@@ -96,8 +96,9 @@ function grpcServers(forwarder: Forwarder) {
 }
 
 /**
- * Sets the socket's mode, and gives the group access if there is one. Before this call only the
- * owner can connect, and such a connection is checked like any other.
+ * Sets the socket's mode, and gives the group access if there is one. The socket already listens
+ * before this call. That is safe, because only its owner can connect until then, and the
+ * credentials of every connection are checked.
  */
 function grant(path: string, gid: number | null): void {
   if (gid === null) {

@@ -1,7 +1,7 @@
 /**
  * A client of another member's admin service over mutual TLS, used by followers to call the leader.
- * It connects first, to distinguish "never sent" from "sent without a reply": only the former is
- * always safe to retry.
+ * It establishes the connection before it sends a request. A failure then shows whether the request
+ * was never sent, which is always safe to retry, or was sent and may have taken effect.
  */
 import { Client, connectivityState, type ServiceError } from '@grpc/grpc-js';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -33,12 +33,16 @@ const CALL_TIMEOUT_MS: Millis = 9_000;
  * have closed it for a timeout yet.
  */
 const TRUSTED_FOR_MS: Millis = 2_000;
-/** No version serves this method, so every version rejects it at once and does nothing. */
+/**
+ * The method that is called to test a connection. No version of the agent implements it, so every
+ * version answers at once with an error and does nothing. That answer proves that the connection
+ * works.
+ */
 const PING_PATH = '/holdfast.Connection/Ping';
 const PING_ATTEMPTS = 3;
 /**
- * An idle connection is closed after this time. Periodic requests come more often, and so keep
- * theirs.
+ * An idle connection is closed after this time. A connection that carries periodic requests is
+ * never idle for that long, and so stays open.
  */
 const CLOSE_IDLE_MS: Millis = 60_000;
 
@@ -82,8 +86,9 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
     const isIdle =
       clock.now() - repliedAt >= TRUSTED_FOR_MS &&
       client.getChannel().getConnectivityState(false) === connectivityState.READY;
-    // An idle connection is tested with a ping first, except for the periodic `observe` operations.
-    // Those are repeated anyway, and a ping would double their cost.
+    // An idle connection is tested with a ping first, so that the request is not lost on a dead
+    // connection. The periodic `observe` operations skip the ping: a lost one is soon repeated
+    // anyway, and a ping would double their cost.
     const needsPing = isIdle && operations[name].access !== 'observe';
     await (needsPing ? pinged : connected)(client, credentials, options);
     const wire = wireOf(name);

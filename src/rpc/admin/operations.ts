@@ -241,7 +241,8 @@ export function operationsBy(
     name,
     (...args: OperationArgs<typeof name>) => perform(name, args),
   ]);
-  // The table above has exactly the keys of Operations: its type says so.
+  // The cast is safe, because the type of the table above forces it to have exactly the keys of
+  // `Operations`.
   return Object.fromEntries(methods) as unknown as Operations;
 }
 

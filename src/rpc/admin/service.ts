@@ -23,11 +23,14 @@ import { type OperationName, operationNames, operations } from './operations.ts'
 
 const MAX_COPY_CHARS = 200;
 /**
- * The most open requests of a member that may not change the cluster, such as a speaker. The limit
- * keeps that member from filling the leader's queue of proposals.
+ * The most requests that a member may have open if its role does not let it change the cluster, as
+ * with a speaker. The limit keeps such a member from filling the leader's queue of proposals.
  */
 const MAX_RESTRICTED_CALLS = 16;
-/** The largest request of such a member. It is enough for an `observe` request about every VIP. */
+/**
+ * The size limit for a request from a member that may not change the cluster. It is enough for an
+ * `observe` request, in which a member reports what it sees, that covers every VIP.
+ */
 const MAX_RESTRICTED_BYTES = 512 * 1024;
 
 export interface Caller {
@@ -43,7 +46,10 @@ export interface Caller {
   readonly onCopy?: (where: string) => void;
 }
 
-/** Uses raw bytes, so that an undecodable request gets a descriptive error. */
+/**
+ * The service passes requests on as raw bytes, and decodes them itself instead of leaving that to
+ * gRPC. It can then answer an undecodable request with a descriptive error.
+ */
 const definition: ServiceDefinition = Object.fromEntries(
   operationNames.map((name) => [
     name,
@@ -87,8 +93,9 @@ async function answer<K extends OperationName>(
   const wire = wireOf(name);
   const { access } = operations[name];
   const { role, name: ownName } = caller.identity();
-  // This first check assumes that the request is about the caller itself, which needs the fewest
-  // rights. A caller that fails even so is refused before its request is decoded.
+  // Some roles may make a request only about their own member, which cannot be checked before the
+  // request is decoded. This first check assumes that the request is about the caller. A caller
+  // that is refused even then is turned away without decoding. The full check follows below.
   if (!mayCall(role, access, true)) throw notPermitted(caller, role, access);
   const isExcessive =
     openCalls > MAX_RESTRICTED_CALLS || call.request.length > MAX_RESTRICTED_BYTES;

@@ -2,9 +2,10 @@
  * The messages of `holdfast bootstrap`: one line each way over TLS on the members' port.
  *
  * A new host does not know the cluster's CA, and so cannot verify a certificate. Each line
- * therefore carries an HMAC, with the key derived from the bootstrap secret. The HMAC covers the
- * message, whether the client or the server sends it, and a value that is unique to the TLS
- * connection (its exporter value). So a line is valid on that one connection only.
+ * therefore carries an HMAC, with the key derived from the bootstrap secret. The HMAC covers three
+ * things: the message, the sender's side (client or server), and a value that is unique to the TLS
+ * connection (its exporter value). So a line cannot be replayed on another connection, or sent back
+ * to its sender.
  */
 import { createHmac } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';

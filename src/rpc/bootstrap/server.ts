@@ -1,4 +1,7 @@
-/** Answers bootstrap requests. The listener's rate limit and the timeout bound the connections. */
+/**
+ * Answers the requests of hosts that run `holdfast bootstrap`. It needs no limit of its own on open
+ * connections, because the listener limits their rate, and each one times out.
+ */
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import type { Refusals } from '../refusals.ts';

@@ -1,4 +1,7 @@
-/** The members' port on a host that waits for its cluster: it only answers bootstrap probes. */
+/**
+ * Listens on the members' port while `holdfast bootstrap` waits and this host is not a member yet.
+ * It answers the probes of other hosts that run `bootstrap`, and nothing else.
+ */
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../base/clock.ts';
 import { silentLogger } from '../../base/log.ts';

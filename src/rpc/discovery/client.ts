@@ -13,7 +13,7 @@ import { issuerIn, judgeByCaHash } from '../join/judge.ts';
 import { beginTls, chainOf } from '../tls/client.ts';
 import { MAX_ANSWER_BYTES, MAX_QUESTION_PORTS, parseAnswer, serversProtocol } from './protocol.ts';
 
-/** A live member responds in milliseconds; a dead one must not delay trying the others. */
+/** How long to wait for one member before trying the next. A live one needs milliseconds. */
 const ANSWER_TIMEOUT_MS: Millis = 4_000;
 
 export interface AskOptions {
@@ -32,7 +32,7 @@ export interface AskOptions {
 export interface Watch {
   readonly signal: AbortSignal;
   readonly onUpdate: (servers: ApiServers) => void;
-  /** The connection has ended, and not through `signal`. */
+  /** Called when the connection has ended, unless the caller has ended it through `signal`. */
   readonly onEnd: () => void;
 }
 
@@ -95,8 +95,9 @@ function askMember(address: string, options: AskOptions): Promise<ApiServers> {
 }
 
 /**
- * Puts the hash of the cluster's new CA into the answer, if the CA was rotated. The caller takes
- * that hash from the verified certificate chain; any hash in the member's reply is dropped.
+ * Sets `caHash` in the answer to the hash of the cluster's new CA, or leaves it out if the CA was
+ * not rotated. The caller derives that hash from the certificate chain that it has verified. A hash
+ * that the member has put into its reply is not trusted, and is dropped.
  */
 function withPin({ caHash: _, ...servers }: ApiServers, caHash: string | null): ApiServers {
   return caHash === null ? servers : { ...servers, caHash };

@@ -7,13 +7,16 @@ import type { Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Question } from './protocol.ts';
 
-/** Beyond this many, a worker gets one answer and has to poll for changes. */
+/** The most connections that stay open. A further worker gets one answer, and has to poll. */
 const MAX_WATCHERS = 1_024;
 /**
  * Workers reconnect every minute, so a connection of this age has been abandoned, and is closed.
  */
 const LIFETIME_MS: Millis = 120_000;
-/** Updates are written in batches, because this thread also renews the lease. */
+/**
+ * Updates are written to this many workers at a time, with a pause in between. This thread also
+ * renews the lease, and writing to all workers at once could delay the renewal.
+ */
 const BATCH_SIZE = 32;
 const BATCH_EVERY_MS: Millis = 10;
 
