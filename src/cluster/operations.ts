@@ -17,7 +17,10 @@ export interface ApplySpecRequest {
   /** The spec document as parsed YAML or JSON. */
   readonly document: unknown;
   readonly dryRun: boolean;
-  /** Confirms what would otherwise be refused: removing a VIP or the last backend. */
+  /**
+   * Confirms a change that is refused without confirmation, such as removing a VIP or the last
+   * backend.
+   */
   readonly yes: boolean;
 }
 
@@ -86,7 +89,9 @@ export interface AdmitResult {
   }[];
   /** The peers that the joiner trusts until it receives the leader's first snapshot. */
   readonly members: readonly AdmittedPeer[];
-  /** This name and key were already admitted, so nothing was added. */
+  /**
+   * True if a host with this name and key had been admitted before, so that no member was added.
+   */
   readonly already: boolean;
   /**
    * Whether the cluster has never had a healthy API server, as far as the leader knows. Absent if
@@ -132,7 +137,7 @@ export interface PromotedMember {
   readonly changed: boolean;
   /** The resulting number of voters. */
   readonly voters: number;
-  /** For example, about an even number of voters. */
+  /** Warnings for the operator, for example that the number of voters is now even. */
   readonly warnings: readonly string[];
 }
 
@@ -178,11 +183,14 @@ export interface MemberCaRequest {
 
 export interface CaStatus {
   readonly caHash: string;
-  /** A member was removed after the latest rotation began, and may have the current CA's key. */
+  /**
+   * True if a member was removed after the latest CA rotation began. That host may still have the
+   * current CA's key.
+   */
   readonly memberRemoved: boolean;
   readonly members: readonly {
     readonly name: string;
-    /** Has switched to the CA with `caHash`. */
+    /** Whether the member has switched to the CA whose hash is `caHash`. */
     readonly current: boolean;
     readonly reachable: boolean;
   }[];
@@ -228,9 +236,12 @@ export interface RebalanceRequest {
   /** A member's name; null for the receiving node. */
   readonly member: string | null;
   readonly frontend: string;
-  /** Overloaded backends, and how many connections each may lose. If empty, it only counts. */
+  /**
+   * The overloaded backends, each with the most connections to it that may be closed. If the list
+   * is empty, the member only counts its connections.
+   */
   readonly surplus: readonly { readonly server: string; readonly connections: number }[];
-  /** Only connections that have been idle for this long. */
+  /** A connection is closed only if it has been idle for this long. */
   readonly silentMs: number;
 }
 
@@ -243,7 +254,10 @@ export interface Carried {
 }
 
 export interface ServiceMoves {
-  /** VIPs are moving, or a member has yet to report. Nothing was planned or done. */
+  /**
+   * True if no move was planned or made, because VIPs are still moving or a member has yet to
+   * report.
+   */
   readonly isBusy: boolean;
   /** All moves that are needed to even out the members' VIPs, including those that have begun. */
   readonly moves: readonly {
@@ -258,8 +272,9 @@ export interface StatusRequest {
   /** List every Service VIP instead of the first few. */
   readonly allServices?: boolean;
   /**
-   * Only `relay` frontends need to list their backends. Members ask each other this way, because
-   * decoding all backends of a large spec would delay the lease.
+   * If set, the reply may omit the backends of all frontends except those with the data path
+   * `relay`. Members set it when they ask each other, because decoding all backends of a large spec
+   * would block the agent and delay the renewal of its lease.
    */
   readonly brief?: boolean;
 }
@@ -283,13 +298,14 @@ export interface Operations
   /** Whether `name` (null: the receiving node) can stop without losing the quorum or the VIP. */
   canStop(name: string | null): Promise<Verdict>;
   /**
-   * Asks for permission to stop the member's agent now. If it is given, other members are refused
-   * until this one has handed over.
+   * Asks the leader for permission to stop the named member's agent now. Once one member has the
+   * permission, the same request is refused for other members until the first has handed over.
    */
   requestStopTurn(request: { readonly name: string }): Promise<Verdict>;
   /**
-   * The leader's call to a voter. With `hasTurn`, the voter notes that it has been allowed to stop.
-   * Otherwise it tests its disk. The reply says whether it could hold the VIP.
+   * The leader calls this on a voter, and the reply says whether the voter could hold the VIP. If
+   * `hasTurn` is true, the voter first notes that it has been allowed to stop its agent. If it is
+   * false, the voter first tests its disk.
    */
   checkVoter(request: { readonly hasTurn: boolean }): Promise<VoterCheck>;
   /** Transfers leadership and the VIP; null picks the best successor. Resolves with the leader. */
@@ -302,7 +318,7 @@ export interface Operations
   rotateCa(request: RotateCaRequest): Promise<void>;
   /** For voters only: the PEM key of the current CA. */
   fetchCaKey(request: MemberCaRequest): Promise<{ readonly key: string }>;
-  /** For peers only: the member has switched to this CA. */
+  /** For peers only: a member reports that it has switched to the CA with the given hash. */
   confirmCa(request: MemberCaRequest): Promise<void>;
   /** The replicated state as applied on the receiving node. Needs no quorum. */
   saveSnapshot(): Promise<SavedSnapshot>;
@@ -320,7 +336,10 @@ export interface Operations
   observe(report: ObservationReport): Promise<void>;
   /** For peers only: reports a member's own faults, for the status of all members. */
   reportFindings(report: FindingsReport): Promise<void>;
-  /** For peers only: signs a member's renewal; the key in the request must be the pinned one. */
+  /**
+   * For peers only: signs a member's renewed certificate. The key in the request must be the one
+   * that the cluster has on record for that member.
+   */
   signCertificate(request: {
     readonly nodeId: string;
     readonly csr: string;

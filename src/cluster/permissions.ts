@@ -1,11 +1,12 @@
 /**
- * What each role may send to a member. Anything that is not listed is denied. A member's role is
- * fixed when it joins, so promotion and removal never widen it. See docs/design/security.md.
+ * What each role may send to a member. Anything that is not listed is denied. The role that counts
+ * is the one with which a member joined, so neither a promotion nor a removal gives the member more
+ * permissions. See docs/design/security.md.
  */
 import type { MessageType } from '../raft/message.ts';
 import type { Member } from './state/state.ts';
 
-/** Each admin operation has one of these (rpc/admin/operations.ts). */
+/** The kinds of access. Each admin operation requires one of them (rpc/admin/operations.ts). */
 export type Access =
   | 'read'
   /** Changes the cluster or a host, or exports the whole state. */
@@ -24,7 +25,9 @@ interface Permissions {
   /** `acks`: only replies to the current term's heartbeats and appends. */
   readonly raft?: 'all' | 'acks';
   readonly standby?: true;
-  /** `change-self`: `change-member`, for the caller's own record only. */
+  /**
+   * `change-self` permits the operations of `change-member`, but only on the caller's own record.
+   */
   readonly admin?: readonly (Access | 'change-self')[];
 }
 
@@ -46,8 +49,8 @@ const table = {
   },
   speaker: { raft: 'acks', admin: ['read', 'change-self', 'agent'] },
   /**
-   * A peer with a valid certificate that this member's state does not list. It may be a leader that
-   * joined while this member was away.
+   * A peer that has a valid certificate, but is not listed in this member's state. Its Raft
+   * messages are accepted because it may be a leader that joined while this member was away.
    */
   guest: { raft: 'all' },
   /** Local users: root, and the group `holdfast`. */

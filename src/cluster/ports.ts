@@ -1,4 +1,7 @@
-/** A node's ports: the durable log, the transport, the VIP's holder and cryptography. */
+/**
+ * The interfaces (ports) through which a node reaches the outside: the durable log, the transport,
+ * the code that holds the VIP, and cryptography.
+ */
 import type { Message } from '../raft/message.ts';
 import type { Entry, HardState, LeaseView, LogReader, NodeId, Snapshot } from '../raft/types.ts';
 
@@ -14,16 +17,19 @@ export interface LogBatch {
 /** The durable log. Reads come from memory, and each write is one atomic batch. */
 export interface LogStorage extends LogReader {
   /**
-   * Resolves when the batch is on disk, synced if `sync`, in the order of the calls. Reads see the
-   * batch at once. On a full disk it waits for free space. A rejection is fatal, because a failed
-   * fsync cannot be retried.
+   * Resolves when the batch is written, and also synced if `sync` is set. Calls resolve in the
+   * order in which they were made. Reads see the batch at once. On a full disk, the write waits for
+   * free space. A rejection is fatal, because a failed fsync cannot be retried.
    */
   append(batch: LogBatch, sync: boolean): Promise<void>;
   /** Durably replaces the log up to `snapshot.meta.index` with the snapshot. */
   compact(snapshot: Snapshot): Promise<void>;
   /** Why a write would fail or wait, as last seen; null if there is no reason. */
   writeProblem(): string | null;
-  /** Updates `writeProblem` with a test write. Absent if that is always current. */
+  /**
+   * Updates `writeProblem` with a test write. A storage whose `writeProblem` is always up to date
+   * omits this method.
+   */
   probe?(): Promise<void>;
   close(): Promise<void>;
 }
@@ -48,13 +54,17 @@ export interface PeerAddress {
 }
 
 /**
- * Applies the lease to the kernel. The node calls it synchronously for each output of the Raft
- * core, before it sends that output's messages. The rules are those of docs/design/lease.md.
+ * Adds or removes the VIP in the kernel as the lease requires. The node calls it synchronously for
+ * each output of the Raft core, before it sends that output's messages. The rules are those of
+ * docs/design/lease.md.
  *
  * When `update` returns, the VIP must be gone if the lease was lost (rule R9) or `wantsRelease` is
- * set (rule R8), because the node then announces the release. If it cannot remove the VIP, it
- * throws, which ends the process. During the call, the node's view has this lease, with a later
- * deadline if the standby thread has extended it (rule R15).
+ * set (rule R8), because the node then tells the other members that the VIP is free. If `update`
+ * cannot remove the VIP, it throws, which ends the process.
+ *
+ * During the call, the node's `view()` already shows the lease that is passed. The deadline in the
+ * view may be later, if the thread that renews the lease while the agent is busy has extended it
+ * (rule R15).
  */
 export interface LeaseSink {
   update(lease: LeaseView): void;

@@ -2,8 +2,8 @@
  * The reasons for a failure that the program acts on. Each has a `code`, which the program tests,
  * and a text for people.
  *
- * Members before state format 7 send no code and match on the text, so the wording below is part of
- * the protocol with them and must not change.
+ * Older members, which support only state formats below 7, send no code and recognize a reason by
+ * its text. The wording below must not change, or those members would no longer recognize it.
  */
 
 export type ReasonCode =

@@ -66,7 +66,10 @@ export function transferRefused(reason: string): OperatingError {
   });
 }
 
-/** Some member would stop on `command`, because it does not know it. */
+/**
+ * The error for a command that an older member does not know. That member would stop if the command
+ * reached its log.
+ */
 export function versionTooLow(command: Command, version: number): OperatingError {
   return new OperatingError({
     code: 'version-too-low',

@@ -12,7 +12,10 @@ import { tokenUse } from './state/tokens.ts';
 
 const YEAR_MS = 366 * 24 * 3600 * 1000;
 export const tokenTtlMs = { low: 1_000, high: YEAR_MS } as const;
-/** `holdfast local` uses its token for as long as the host exists. */
+/**
+ * The lifetimes allowed for the token of `holdfast local`. They reach so far because a host uses
+ * that token for as long as the host exists.
+ */
 export const localTokenTtlMs = { low: 1_000, high: 10 * YEAR_MS } as const;
 const MAX_TOKEN_USES = 1000;
 const MAX_DESCRIPTION_CHARS = 200;
@@ -23,7 +26,7 @@ const macPattern = /^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/;
 const expiryPattern = /^(?:\d{4}-\d\d-\d\dT[\d:.]{8,12}Z)?$/;
 
 /**
- * Bounds what a member reports about itself, except for its address.
+ * Checks that what a member reports about itself is within bounds. The address is not checked here.
  *
  * @throws OperatingError `bad-request`, `version-too-old`
  */
@@ -37,9 +40,10 @@ export function checkReport(state: ClusterState, report: SelfReport): void {
   if (!areMacs || !versionPattern.test(version) || !expiryPattern.test(certExpires)) {
     throw badRequest("the member's version, certificate expiry or MAC addresses are malformed");
   }
-  // The lowest format among the members decides what the leader may propose, and whether a peer's
-  // key must be vouched for by the member that admitted it. So only a member that may change the
-  // cluster may report a format below the cluster's.
+  // The cluster's state format is the lowest that any member reports. Lowering it restricts the
+  // commands that the leader may propose, and can turn off the check that a peer's key is vouched
+  // for by the member that admitted it. So a member may report a format below the cluster's only if
+  // its role allows it to change the cluster anyway.
   const member = memberById(state, report.nodeId);
   const mayLower = member !== undefined && mayCall(roleOf(member), 'change');
   checkVersion(formatVersion, mayLower ? 1 : clusterFormatVersion(state));
@@ -96,7 +100,8 @@ export function checkSpecRevision(state: ClusterState, parsed: ParsedDocument): 
 
 /**
  * Refuses a backend that is a member and has the mode `direct` or `tunnel`. These modes do not
- * translate the destination address, so the member would need the VIP, and be a second holder.
+ * translate the destination address, so the backend must have the VIP on an interface. A member
+ * that had it would be a second holder.
  *
  * @throws OperatingError `member-untranslated`
  */

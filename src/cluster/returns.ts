@@ -1,8 +1,9 @@
 /**
- * Notices on the leader that a silent member is back. A paused virtual machine resumes believing
+ * Lets the leader notice that a silent member is back. A paused virtual machine resumes believing
  * that its lease and its grant still hold, and answers ARP requests for VIPs that have moved. Those
- * replies reach only the clients that asked, so the new holder sees no conflict. The VIPs that the
- * member may have held are therefore announced again (rule R17 of docs/design/lease.md).
+ * replies reach only the clients that asked, so the new holder sees no conflict. To correct those
+ * clients' ARP tables, the present holders announce again the VIPs that the member may have held
+ * (rule R17 of docs/design/lease.md).
  */
 import { type GrantNotice, MAX_REFUSALS, type Message } from '../raft/message.ts';
 import type { Index, Millis, NodeId, Term } from '../raft/types.ts';
@@ -15,7 +16,10 @@ export interface ReturnsDeps {
     'role' | 'term' | 'selfId' | 'state' | 'appliedIndex' | 'atMs'
   >;
   readonly promiseMs: () => Millis;
-  /** A member is back that may have the lease of an earlier term. */
+  /**
+   * Called when a voter is back that may have led in an earlier term, and so may believe that it
+   * still has the lease.
+   */
   readonly onFormerLeader: () => void;
   /** Tells the leader's own host which of its Service VIPs to announce again. */
   readonly onNotice: (notice: GrantNotice) => void;
@@ -52,8 +56,8 @@ export class Returns {
       this.#unsent.clear();
     }
     const { since, sinceIndex } = this.#leadership;
-    // After a silence of at most `promiseMs`, nothing needs doing: a new holder is still repeating
-    // the announcements of its claim.
+    // A silence of at most `promiseMs` needs no action. If a VIP has moved in so short a time, its
+    // new holder is still repeating the announcements of its claim, and those correct the clients.
     if (atMs - Math.max(last.atMs, since) <= this.#deps.promiseMs()) return;
     if (last.atMs < since && memberById(state, id)?.joinsAs === 'voter')
       this.#deps.onFormerLeader();

@@ -7,7 +7,7 @@ import type { RouteRank } from '../raft/types.ts';
 /** The rank of a member that has no session at all. It is worse than lacking only some sessions. */
 export const UNROUTED = 1_024;
 
-/** Also stands for a member that reports no rank. */
+/** The rank of a member that lacks no session. It is also assumed for one that reports no rank. */
 export const bestRank: RouteRank = { current: 0, asHolder: 0, asSuccessor: 0 };
 
 /** Whether a holder should give its VIP to this successor. */
@@ -17,14 +17,17 @@ export function outranks(successor: RouteRank = bestRank, holder: RouteRank = be
 
 /**
  * Whether a VIP can move from `holder` to `successor` without losing a route. A successor with no
- * session never qualifies, even if the holder has none either, because a router may have kept the
- * holder's route.
+ * session never qualifies, even if the holder has none either. A router may have kept the holder's
+ * route after the session ended, and the successor could not replace that route.
  */
 export function isNoWorse(successor: RouteRank = bestRank, holder: RouteRank = bestRank): boolean {
   return successor.asSuccessor < UNROUTED && successor.asSuccessor <= holder.asHolder;
 }
 
-/** Whether a VIP that is moved to this member would lose its route, or be moved back. */
+/**
+ * Whether `target` is a bad place for a VIP of `holder`. If it has no session, the VIP would lose
+ * its route. If it lacks more sessions than the holder, the VIP would be moved back.
+ */
 export function lacksSessions(target: RouteRank = bestRank, holder: RouteRank = bestRank): boolean {
   return target.current > holder.current || target.current >= UNROUTED;
 }

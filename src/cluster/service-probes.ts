@@ -6,14 +6,17 @@ export const MAX_PROBES_PER_REQUEST = 1_024;
 
 export interface Probe {
   /**
+   * The kind of probe:
    * - `syn`: sends a SYN for the VIP to the target's MAC address.
    * - `arp`: resolves the VIP by ARP or NDP.
    * - `neighbor`: resolves the target's own address on the VIP's link.
-   * - `held`: sends nothing, and is answered if the member that runs it holds the VIP.
-   * - `foreign`: resolves a pool's address that is not allocated yet, on the prober's own host too.
-   *   A request with this kind has no other. Members up to 0.9.0 reply `unknown`.
-   * - `configured`: sends nothing, and is answered if an interface of the member has the address.
-   *   A request with this kind has no other. Members up to 0.10.0 reply `unknown`.
+   * - `held`: sends nothing. The outcome is `answered` if the probing member holds the VIP.
+   * - `foreign`: looks for a host, including the probing one, that already answers for a pool's
+   *   unallocated address. Members up to 0.9.0 reply `unknown`.
+   * - `configured`: sends nothing. The outcome is `answered` if an interface of the probing member
+   *   has the address. Members up to 0.10.0 reply `unknown`.
+   *
+   * Neither `foreign` nor `configured` is ever mixed with another kind in one request.
    */
   readonly kind: string;
   /** A Service VIP. */
@@ -48,13 +51,14 @@ export interface ProbeReply {
 
 /** The host that answers ARP or NDP for an address. */
 export interface Answerer {
-  /** Empty if a member of 0.10.0 has probed. */
+  /** The answering host's MAC. It is empty if the probe was run by a member of version 0.10.0. */
   readonly mac: string;
   /** The member or Node that has this MAC. */
   readonly host?: string;
   /**
-   * If that member has the address: its prefix length and interface, as `32 dev eth0`, or
-   * `ONLY_ADDRESS` (base/only-address.ts) if that interface has no other.
+   * Set if the answering member has the address on an interface. It is the prefix length and the
+   * interface, such as `32 dev eth0`. If the interface has no other address, it is the constant
+   * `ONLY_ADDRESS` (base/only-address.ts) instead.
    */
   readonly configured?: string;
 }
@@ -63,8 +67,8 @@ export interface Answerer {
 export type AddressReply = Answerer | 'silent' | 'unknown';
 
 /**
- * The values of `reason` in the Kubernetes Events that report a problem with a Service's egress,
- * which lets its pods connect out from its VIP.
+ * A Service can ask for egress, which lets its pods connect out from its VIP. These are the values
+ * of `reason` in the Kubernetes Events that report a problem with that.
  */
 export const egressReasons = [
   'EgressNotApplied',
@@ -77,7 +81,10 @@ export type EgressReason = (typeof egressReasons)[number];
 
 export interface PodSource {
   readonly name: string;
-  /** The VIP from which it connects out; null if it keeps the source that its CNI gives it. */
+  /**
+   * The VIP that is the source address of the pod's outgoing connections. Null if they keep the
+   * source address that the CNI gives them.
+   */
   readonly source: string | null;
   readonly reason: string;
 }
@@ -103,7 +110,7 @@ export interface ServiceDescription {
   readonly nonMemberNodes?: readonly string[];
   /** The member whose node has all of its ready endpoints. */
   readonly soleMember?: NodeId | undefined;
-  /** Absent unless it asks for egress. */
+  /** Absent unless the Service asks that its pods connect out from its VIP. */
   readonly egress?: readonly EgressDescription[];
 }
 
@@ -138,7 +145,7 @@ export interface ServiceCheck {
 }
 
 export interface ServiceProbeOperations {
-  /** For the leader: runs probes from this member. */
+  /** The leader calls this on a member to have that member run the probes. */
   probeServices(request: ProbeRequest): Promise<ProbeReply>;
   /** `name` is `namespace/name`, a name that only one namespace has, or a VIP. */
   checkService(request: { readonly name: string }): Promise<ServiceCheck>;

@@ -5,7 +5,7 @@ import type { Eligibility, NodeId } from '../../raft/types.ts';
 import { defaultMemberRepair } from '../spec/member-repair.ts';
 import { type ClusterState, clusterSupports, type Member, memberById } from '../state/state.ts';
 
-/** More voters slow down every commit without making a control plane safer. */
+/** A larger number of voters would slow down every commit without making a control plane safer. */
 export const MAX_VOTERS = 5;
 
 /**
@@ -15,9 +15,11 @@ export const MAX_VOTERS = 5;
 const MAX_LAG_ENTRIES = 16;
 
 /**
- * The learners to promote now. Two voters tolerate no failure and are worse than one voter and a
- * learner (rule R14), so the count goes 1 → 3 → 5. An even count is accepted only if no voter may
- * hold a VIP, as with a lone witness.
+ * The learners to promote now. Two voters tolerate no failure, because both are needed for the
+ * quorum, so they are worse than one voter and a learner (rule R14 of docs/design/lease.md).
+ * Learners are therefore promoted so that the number of voters goes 1 → 3 → 5. The exception is a
+ * cluster in which no voter may hold a VIP, as when the only voter is a witness. There one learner
+ * is promoted even if that makes the number even.
  */
 export function learnersToPromote(status: RaftStatus, state: ClusterState): readonly NodeId[] {
   if (status.role !== 'leader' || status.pendingConfChange || status.transferTarget !== null) {
@@ -97,9 +99,13 @@ function hasTurnToStop({ eligibility }: PeerStatus): boolean {
 }
 
 /**
- * The best voter to lead next. A voter that has been allowed to stop its agent comes last. The
- * others are ranked by these criteria, in order: it can announce all VIPs, it lacks the fewest BGP
- * sessions, it has the highest priority, the longest log and the latest ack.
+ * The best voter to lead next, among those that are able to. A voter that has been given permission
+ * to stop its agent comes last. Apart from that, the first of these criteria that differs decides:
+ * 1. It can announce all VIPs.
+ * 2. It lacks fewer BGP sessions.
+ * 3. It has the higher priority.
+ * 4. It has the longer log.
+ * 5. It has acknowledged the leader more recently.
  */
 export function bestSuccessor(status: RaftStatus, state: ClusterState): NodeId | null {
   const lost = ({ eligibility }: PeerStatus): number => eligibility?.routeRank?.current ?? 0;

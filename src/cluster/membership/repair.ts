@@ -1,7 +1,8 @@
 /**
- * Member repair (rule R16): the leader's next step towards a set of voters that are reachable and
- * are not about to be deleted. Pure. Each step is one Raft configuration change or one transfer, so
- * a wrong guess about a member can cost availability but cannot give the VIP two holders.
+ * Member repair (rule R16 of docs/design/lease.md) replaces voters that are unreachable or about to
+ * be deleted. This file chooses the leader's next step. Pure. Each step is one Raft configuration
+ * change or one transfer of leadership, both of which are always safe. So a wrong guess about a
+ * member can cost availability, but cannot give the VIP two holders.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -17,8 +18,8 @@ import { bestSuccessor, isCaughtUp, mayHold, repairDelayMs } from './promotion.t
 import { ackedReports, presumedWell, survival, votersOf } from './survival.ts';
 
 /**
- * Demoting failed voters never leaves fewer voters than this. In so small a cluster, their votes
- * are still of use if they return.
+ * Failed voters are demoted only as long as this many voters remain. A cluster of this size keeps
+ * its failed voters, because it has use for their votes if they return.
  */
 const MIN_VOTERS = 3;
 
@@ -47,8 +48,8 @@ interface Survey {
 
 /**
  * The next step of the repair, or null if there is none to take now.
- * @param leadingMs how long this member has led. A peer that has never answered it counts as
- *   unreachable for that long.
+ * @param leadingMs how long this member has been the leader. If a peer has not answered in all that
+ *   time, this is taken as the time for which the peer has been unreachable.
  */
 export function nextRepair(
   status: RaftStatus,
@@ -71,7 +72,8 @@ export function nextRepair(
 export function neededMembers(status: RaftStatus, state: ClusterState): readonly NodeId[] {
   const { voters, votersOutgoing } = status.config;
   if (isChanging(status)) {
-    // A learner may be a voter whose demotion is not yet durable.
+    // The membership is changing, so learners count as needed too: a learner may be a former voter
+    // whose demotion is not yet durable.
     const learners = state.members.filter(({ role }) => role === 'learner').map(({ id }) => id);
     return [...new Set([...voters, ...votersOutgoing, ...learners])];
   }
@@ -180,9 +182,11 @@ function relieveLeaving(survey: Survey): Repair | null {
 
 /**
  * Demotes a failed voter although no learner can take its vote. A cordon is routine, and the failed
- * voter may return, so a cordon alone does not shrink the cluster below three voters. That takes a
- * voter whose Node was deleted, or the option that makes `kubectl drain` wait while a voter is
- * needed (`drainHoldImage`), because such a drain would otherwise never end.
+ * voter may return, so a cordon alone does not shrink the cluster below three voters. The cluster
+ * shrinks further in only two cases:
+ * - A voter's Node was deleted.
+ * - The option `drainHoldImage` is set. It makes `kubectl drain` wait while the Node's voter is
+ *   needed, so the drain would never end without the demotion.
  */
 function demoteFailed({ state, voters, failed }: Survey, why: string): Repair | null {
   const mayShrink =

@@ -1,6 +1,6 @@
 /**
- * Reports this node's version, address, certificate and MACs to the leader, and retries until the
- * replicated record matches.
+ * Reports this node's version, address, certificate and MACs to the leader, and retries until this
+ * member's record in the replicated state has the same values.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -17,7 +17,7 @@ export interface SelfReporterDeps {
   readonly clock: Clock;
   readonly log: Logger;
   readonly node: ClusterNode;
-  /** Forwarded to the leader if necessary. */
+  /** Sends the report to the leader, which may be this node. */
   readonly report: Operations['report'];
   readonly facts: () => Omit<SelfReport, 'nodeId'>;
 }
@@ -35,7 +35,8 @@ export class SelfReporter {
   }
 
   start(): void {
-    // Delayed, because views change most during an election, which must not be slowed down.
+    // The check is delayed because the node's view of the cluster changes most often during an
+    // election, and checking at each change would slow the election down.
     this.#stopWatching = this.#deps.node.onView(
       () =>
         (this.#soon ??= this.#deps.clock.after(SOON_MS, () => {
@@ -53,7 +54,7 @@ export class SelfReporter {
     this.#retry?.cancel();
   }
 
-  /** Reports any difference. Call when a fact has changed. */
+  /** Sends a report if this node's facts differ from its record. Call when a fact has changed. */
   check(): void {
     if (this.#busy || this.#stopped || this.#retry !== null) return;
     const { node, facts, report, log } = this.#deps;
@@ -65,7 +66,8 @@ export class SelfReporter {
     report({ ...now, nodeId: selfId }).then(
       () => {
         this.#busy = false;
-        // The record may lag behind the reply, and the facts may have changed again.
+        // Check once more later. This node's copy of the record may not show the report yet, and
+        // the facts may have changed again meanwhile.
         this.#later();
       },
       (error: unknown) => {

@@ -16,8 +16,8 @@ export interface Voter {
   /** Why its vote cannot be counted on; null if it can. */
   readonly absence: string | null;
   /**
-   * The voter still votes, but is not counted on, because it is in maintenance or has been allowed
-   * to stop.
+   * True if the voter still votes, but is left out of the count because it may stop at any moment:
+   * it is in maintenance, or the leader has allowed it to stop its agent.
    */
   readonly isExcused: boolean;
   readonly canHold: boolean;
@@ -39,7 +39,10 @@ export function votersOf(state: ClusterState, reportOf: (id: NodeId) => VoterRep
   });
 }
 
-/** The reports in the heartbeat acks that a leader has received, and its `own`. */
+/**
+ * Looks up what each voter has reported to the leader in its heartbeat acks. For the leader itself,
+ * the result is `own`.
+ */
 export function ackedReports(status: RaftStatus, own: Eligibility): (id: NodeId) => VoterReport {
   return (id) => {
     if (id === status.id) return own;
@@ -49,7 +52,7 @@ export function ackedReports(status: RaftStatus, own: Eligibility): (id: NodeId)
   };
 }
 
-/** The voters as a leader knows them, without asking. */
+/** The voters as the leader knows them from their heartbeat acks. No request is sent to them. */
 export function knownVoters(node: {
   view(): { readonly state: ClusterState };
   raftStatus(): RaftStatus;
@@ -70,7 +73,7 @@ function excuseOf(member: Member, report: VoterReport, state: ClusterState): str
   return report !== null && hasCode(report, 'stopping') ? `${member.name} is about to stop` : null;
 }
 
-/** `holdfast maintain` drains both the member and its backend. */
+/** Recognizes the effect of `holdfast maintain`, which drains both the member and its backend. */
 function isInMaintenance({ name, draining }: Member, { spec }: ClusterState): boolean {
   return draining && spec.frontends.some(({ backends }) => backends.drainedMembers.includes(name));
 }
@@ -96,9 +99,9 @@ export function survival(voters: readonly Voter[], stopped: NodeId | null = null
 }
 
 /**
- * What survives if a member is removed, which also shrinks the quorum. Removing a voter that has
- * already failed loses no working vote, so in that case the voters that have only been allowed to
- * stop (`isExcused`) are counted as present.
+ * What survives if a member is removed. Unlike a stop, a removal also shrinks the quorum. Voters
+ * that still vote but may stop soon (`isExcused`) normally count as absent. They count as present
+ * if the removed voter has already failed, because that removal loses no working vote.
  */
 export function survivalOfRemoval(voters: readonly Voter[], removed: NodeId): Survival {
   const hasFailed = voters.some((it) => it.id === removed && it.absence !== null && !it.isExcused);

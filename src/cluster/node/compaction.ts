@@ -1,8 +1,8 @@
 /**
- * Decides when and where to compact the log. Each time that half of the limit has been applied, it
- * remembers the state as a checkpoint, and compacts up to the previous checkpoint. The state is
- * immutable, so a checkpoint costs only a reference. The newer entries stay in the log, which lets
- * a follower that is slightly behind catch up without a snapshot.
+ * Decides when and where to compact the log. Each time that the applied entries reach half of the
+ * `CompactionLimits`, it remembers the state as a checkpoint, and compacts up to the previous
+ * checkpoint. The state is immutable, so a checkpoint costs only a reference. The newer entries
+ * stay in the log, which lets a follower that is slightly behind catch up without a snapshot.
  */
 import type { Entry, MemberConfig, Snapshot, SnapshotMeta } from '../../raft/types.ts';
 import { encodeState } from '../state/codec.ts';

@@ -1,22 +1,28 @@
 /**
  * One timer for a deadline that keeps moving. After a stall, the event loop runs timers before it
- * reads sockets, so a late timer first yields to I/O. Otherwise an election would start although
- * the leader's heartbeats had arrived.
+ * reads sockets. A follower could then start an election while the leader's heartbeats lay unread
+ * in its socket. To prevent that, a timer that fires late lets the sockets be read before it acts.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 
 /** A timer this late indicates an event-loop stall. */
 const LATE_MS: Millis = 10;
 /**
- * When the deadline moves, the timer is kept if it would fire less than this much too early. If it
- * would fire earlier than that, it is set again, to avoid a needless wake-up.
+ * When the deadline moves later by less than this, the running timer is kept. When it moves
+ * further, the timer is set again, because it would wake the process needlessly.
  */
 const EARLY_MS: Millis = 5;
 
 export interface DeadlineEvents {
-  /** The event loop stalled: check for expiry, but start nothing yet. */
+  /**
+   * Called after a stall of the event loop, before the sockets are read. The handler should check
+   * whether the lease has expired, and leave everything else to `due`.
+   */
   readonly late: () => void;
-  /** Whether the due work is independent of unread input and must not wait for it. */
+  /**
+   * If this returns true, even a late timer calls `due` without waiting for the sockets to be read.
+   * That suits work that no unread message can change.
+   */
   readonly isUrgent?: () => boolean;
   /** The timer has fired, possibly early. The handler must call {@link DeadlineTimer.arm} again. */
   readonly due: () => void;

@@ -1,7 +1,8 @@
 /**
- * Rule R13 of docs/design/lease.md: detects a full, read-only or stalled disk. Unlike a failed
- * write of the log, this is not fatal, because lease renewal needs no disk. But a member with a
- * healthy disk is preferred as the leader.
+ * Detects a full, read-only or stalled disk (rule R13 of docs/design/lease.md). A write of the log
+ * that fails stops the node. These problems only make writes wait, so the node goes on, and can
+ * still renew the lease, which needs no disk. But a member with a healthy disk is preferred as the
+ * leader.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -37,9 +38,9 @@ export class DiskWatch {
   }
 
   /**
-   * Whether this disk's problem has only just begun. The leader then waits before it hands over:
-   * all members' disks may have filled up on the same write, and the followers report that slightly
-   * later.
+   * Whether this disk's problem has only just begun. A leader then waits before it hands over. All
+   * members' disks may have filled up on the same write, and the followers report that slightly
+   * later, so an immediate handover could pick a successor with the same problem.
    */
   isRecent(now: Millis): boolean {
     return this.#problem !== null && now - this.#since < REPORT_DELAY_MS;

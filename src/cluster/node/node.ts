@@ -69,8 +69,8 @@ export class ClusterNode {
   readonly #ports: NodePorts;
   readonly #selfId: NodeId;
   /**
-   * The Raft core. It is replaced only when a speaker discards its log. `#leadershipTransfer` keeps
-   * the old core then, which is harmless because a speaker never leads.
+   * The Raft core. It is replaced only when a speaker discards its log. `#leadershipTransfer` then
+   * still refers to the old core, which is harmless because a speaker never leads.
    */
   #raw: RawNode;
   readonly #history: HistoryCheck;
@@ -91,7 +91,7 @@ export class ClusterNode {
 
   #lease: LeaseView = idleLease;
   #published: ClusterView;
-  /** As set by `setEligibility`. A disk problem overrides it. */
+  /** Whether this node may hold a VIP, as set by `setEligibility`. A disk problem overrides it. */
   #eligibility: Eligibility = { eligible: true, reason: '' };
   readonly #disk = new DiskWatch();
   readonly #startedAt: Millis;
@@ -155,7 +155,8 @@ export class ClusterNode {
     });
     this.#timer = new DeadlineTimer(clock, ports.yieldToIo, {
       late: () => this.#onLate(),
-      // A leader with a valid lease cannot be due to step down, only to renew it.
+      // If this node leads and its lease is valid, the tick can only renew the lease, and cannot
+      // make the node step down. So the tick need not wait for unread messages.
       isUrgent: () => this.#lease.role === 'leader' && clock.now() < this.view().lease.deadline,
       due: () => this.#run(() => this.#raw.tick(clock.now())),
     });
@@ -219,8 +220,8 @@ export class ClusterNode {
   }
 
   /**
-   * As {@link confirmRead}, but resolves with this leader's backers: itself, and the members that
-   * can vote for no other leader (history/peer-histories.ts).
+   * Like {@link confirmRead}, but resolves with this leader's backers. These are the leader itself
+   * and the members that cannot vote for any other leader (history/peer-histories.ts).
    */
   async confirmBackers(): Promise<readonly NodeId[]> {
     await this.confirmRead();
@@ -239,8 +240,9 @@ export class ClusterNode {
   }
 
   /**
-   * Stops the node and closes the log. A leader first hands over, or at least releases the VIP, and
-   * keeps voting for up to 1 s until there is a new leader.
+   * Stops the node and closes the log. A leader first hands over, or at least releases the VIP. Its
+   * vote may be needed to elect the next leader, so it keeps running for up to 1 s until there is
+   * one.
    */
   async stop(): Promise<void> {
     if (this.#state === 'running' && this.#lease.role === 'leader') {
@@ -270,13 +272,15 @@ export class ClusterNode {
 
   /**
    * The eligibility that this node reports to the leader. A node that is stopping reports itself as
-   * ineligible. Otherwise its successor, if that stops too, could hand the VIP back to it.
+   * ineligible. Without that, a successor that is also being stopped could hand the VIP back to
+   * this node.
    */
   reportedEligibility(): Eligibility {
     if (this.#isLeaving || this.#state === 'stopped') return { eligible: false, ...stopping };
     if (!this.#turn.isActive || this.#disk.problem !== null) return this.eligibility();
-    // This member has been allowed to stop, but stays eligible while the leader may not hold the
-    // VIP itself. The code in `aboutToStop` tells the leader in either case that it will stop.
+    // This member has been allowed to stop, so it normally reports itself as ineligible. The
+    // exception is when the leader is a witness or drained, and needs a successor to hold the VIP.
+    // In both cases, the reason code in `aboutToStop` tells the leader that this member will stop.
     const isLastResort = this.#eligibility.eligible && leaderMustHandOver(this.#published);
     return { eligible: isLastResort, ...aboutToStop };
   }
@@ -298,12 +302,15 @@ export class ClusterNode {
     return this.#disk.problem;
   }
 
-  /** The transport lost a connection to `id`, or could not deliver appends to it. */
+  /** Call when the transport has lost a connection to `id`, or could not deliver appends to it. */
   reportUnreachable(id: NodeId): void {
     this.#run(() => this.#raw.reportUnreachable(this.#ports.clock.now(), id));
   }
 
-  /** A peer reports that this member was removed. Returns whether that took effect. */
+  /**
+   * Call when a peer says that this member was removed from the cluster. Returns whether this
+   * member now considers itself removed.
+   */
   reportRemoval(from: NodeId): boolean {
     const state = stateAfterRemoval(this.view(), from);
     if (state === null) return false;
@@ -313,8 +320,8 @@ export class ClusterNode {
   }
 
   /**
-   * The leader `from`, which has a quorum, has no record of this member. A speaker then considers
-   * itself removed. Any other member ignores the report.
+   * Call when the leader `from`, which has a quorum, says that it has no record of this member.
+   * Only a speaker can conclude from this that it was removed. Other members ignore the report.
    */
   reportUnknown(from: NodeId, backers: readonly NodeId[]): void {
     const { isSpeaker, disputes } = this.#history.own;
@@ -329,9 +336,11 @@ export class ClusterNode {
     this.#run(() => this.#raw.reportSnapshot(id, ok));
   }
 
-  /** Cheap enough to call at every lease renewal. */
+  /** This node's present view of the cluster. It is cheap enough to call at every lease renewal. */
   view(): ClusterView {
-    // Read the clock first, so that a pause cannot make an extended lease look expired.
+    // Read the clock before the lease. In the other order, a pause between the two reads would
+    // compare an old deadline with a new time, and a lease that the standby thread had extended
+    // meanwhile would look expired.
     const now = this.#ports.clock.now();
     const lease = this.#lease;
     const extended = lease.deadline > 0 ? this.mandates.leaseUntil(lease.term) : 0;
@@ -363,7 +372,8 @@ export class ClusterNode {
 
   /**
    * Resolves when every member has acknowledged a heartbeat, or at the latest after the election
-   * timeout (`promiseMs`). Until then, a new leader would consider them all unreachable.
+   * timeout (`promiseMs`). A new leader should wait for this before it judges the members, because
+   * a member that has not answered yet looks unreachable.
    */
   async membersHeard(): Promise<void> {
     const allAcked = (): true | undefined =>
@@ -403,7 +413,8 @@ export class ClusterNode {
   }
 
   /**
-   * The time since this node's view was last confirmed: by the leader, or as leader by a quorum.
+   * The time since this node last had confirmation that its view is current. A follower gets that
+   * by hearing from the leader, and a leader by hearing from a quorum.
    */
   viewAgeMs(): Millis {
     const now = this.#ports.clock.now();
@@ -423,7 +434,10 @@ export class ClusterNode {
     return this.#transitions.list();
   }
 
-  /** Calls `listener` when the view changes, other than in its times. Returns an unsubscriber. */
+  /**
+   * Calls `listener` when the view changes. A change that only affects times, such as the lease's
+   * deadline, does not count. Returns a function that removes the listener.
+   */
   onView(listener: (view: ClusterView) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -446,9 +460,11 @@ export class ClusterNode {
 
   /**
    * Discards a speaker's log, which has diverged from the leader's, and starts again from
-   * `snapshot`. Returns false, and does nothing, while a write is pending. Nothing waits for the
-   * snapshot to reach the disk: writes finish in order, and every later ack waits for a later
-   * write.
+   * `snapshot`. Returns false, and does nothing, while a write is pending.
+   *
+   * There is no need to wait for the snapshot to reach the disk. The speaker acknowledges new
+   * entries only once they are written, and writes finish in order, so the snapshot is on disk by
+   * then.
    */
   #replaceLog(snapshot: Snapshot): boolean {
     if (this.#outstanding.oldestAt() !== null) return false;
@@ -468,8 +484,9 @@ export class ClusterNode {
 
   /** Whether an ack from a speaker, which is trusted less than a voter, may reach the core. */
   #isPlausibleAck(message: Message): boolean {
-    // An ack with a higher term would depose this leader. Dropping it loses nothing: a speaker
-    // learns terms only from leaders, so a voter reports any real higher term as well.
+    // An ack with a higher term would depose this leader, so it is dropped. No real term is missed
+    // that way: a speaker learns terms only from leaders, so if a higher term exists, a voter will
+    // report it too.
     if (message.term !== this.#lease.term) return false;
     const request = message.type === 'heartbeat-reply' ? message.grantRequest : undefined;
     return request === undefined || request.applied <= this.#ports.storage.lastIndex();
@@ -487,12 +504,14 @@ export class ClusterNode {
   }
 
   #process(): void {
-    // A reentrant call from a port leaves its work to the running loop.
+    // A port that is called by the loop below may call back into this node. That inner call returns
+    // here, and the loop that is already running processes its output.
     if (this.#processing) return;
     this.#processing = true;
     try {
-      // This is outside the loop below, because an ack that does not extend the lease produces no
-      // output (Ready) from the core, but still counts for the choice of timing.
+      // Tell the automatic choice of timing about the latest acks. This cannot be done in the loop
+      // below, which runs once per output (Ready) of the core: an ack that does not extend the
+      // lease produces no output, but must be counted too.
       const { provenAt, extendedAt } = this.#raw;
       this.#retimed(this.#timingWatch.proof(provenAt, this.#ports.clock.now(), extendedAt));
       do {
@@ -515,8 +534,8 @@ export class ClusterNode {
     const { grantMs } = this.#machine.state.services ?? noServices;
     this.mandates.follow(this.#raw, isShortGrant(grantMs));
     sink.update(ready.lease);
-    // Rule R8: the lease may be released only once the VIP is gone. `sink.update` has returned, so
-    // the kernel has acknowledged the VIP's removal.
+    // The lease may be released only once the VIP is gone from this host (rule R8). That is so
+    // here, because `sink.update` returns only after the kernel has acknowledged the VIP's removal.
     if (ready.lease.wantsRelease) this.#raw.releaseLease(clock.now());
 
     const writes =
@@ -678,7 +697,8 @@ export class ClusterNode {
   #releaseVip(): void {
     const { clock, sink } = this.#ports;
     this.#run(() => {
-      // Update the view first, or a reentrant call could claim the VIP again.
+      // Record the release in `#lease` first. The sink may call back into this node, and would
+      // claim the VIP again if it still saw a valid lease.
       this.#lease = { ...this.#lease, deadline: 0, wantsRelease: true };
       sink.update(this.#lease);
       this.#raw.releaseLease(clock.now());

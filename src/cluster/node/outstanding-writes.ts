@@ -13,7 +13,8 @@ export interface Outstanding {
   readonly snapshot: Snapshot | undefined;
   readonly since: Millis;
   /**
-   * If this Ready needs no write: how many more such Readys followed it and were merged into it.
+   * Consecutive Readys that need no write share one item of the queue. This counts the Readys that
+   * the item stands for, besides the first.
    */
   repeats: number;
   durable: boolean;
@@ -24,7 +25,8 @@ export class OutstandingWrites {
 
   add(outstanding: Outstanding): void {
     const newest = this.#outstanding.at(-1);
-    // Heartbeats continue while the disk is stalled, and must not accumulate.
+    // Heartbeats keep producing Readys while the disk is stalled. Those are merged into one item,
+    // so that the queue does not grow without bound.
     if (newest !== undefined && isEmpty(newest) && isEmpty(outstanding)) newest.repeats++;
     else this.#outstanding.push(outstanding);
   }

@@ -30,8 +30,9 @@ export class OwnTurn {
   }
 
   /**
-   * Ends the turn when the member stops being drained, because `holdfast maintain` undrains it when
-   * the maintenance is over. Returns whether the turn has just ended.
+   * Ends the turn when the member stops being drained. `holdfast maintain` undrains a member when
+   * its maintenance is over, so no stop is to be expected after that. Returns whether the turn has
+   * just ended.
    */
   endsWithDrain(isDraining: boolean): boolean {
     const hasEnded = this.isActive && this.#wasDraining && !isDraining;

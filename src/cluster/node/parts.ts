@@ -22,8 +22,8 @@ export const raftLimits = {
 } as const;
 
 /**
- * Beyond this many pending log writes, proposals wait and then share one message and one sync. Two
- * keep the CPU busy while the disk is.
+ * While this many log writes are pending, new proposals wait, and later share one message and one
+ * sync. The limit is two so that the next write can be prepared while the disk works on the first.
  */
 export const MAX_PENDING_APPENDS = 2;
 
@@ -50,7 +50,7 @@ export interface NodePorts {
   readonly rng: Prng;
   /** Calls back after pending socket input has been read. */
   readonly yieldToIo: (callback: () => void) => void;
-  /** Called after each applied entry or snapshot, for external verification. */
+  /** Called after each applied entry or snapshot, so that an observer can verify the state. */
   readonly onApplied?: (index: Index, state: ClusterState) => void;
   /** Called with each incoming message, after the core has stepped it. */
   readonly onMessage?: (message: Message) => void;
@@ -58,11 +58,15 @@ export interface NodePorts {
   readonly canStop?: () => Promise<Verdict>;
   /**
    * Called when this node stops taking part in Raft because its log has diverged from the leader's.
-   * After a restart, the agent must pass the option `isExcluded`, so that it stays out.
+   * The agent must remember this, and pass the option `isExcluded` after a restart, so that the
+   * node does not take part again.
    */
   readonly onExcluded?: () => void;
   readonly trace?: RaftConfig['trace'];
-  /** The node has stopped on a broken invariant, a failed write or an unknown entry. */
+  /**
+   * Called when the node has stopped because an invariant was broken, a write failed, or a log
+   * entry was of an unknown kind.
+   */
   readonly onFatal: (error: unknown) => void;
 }
 

@@ -9,7 +9,10 @@ import type { PeerAddress, Transport } from '../ports.ts';
 import { peersOf } from '../state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../state/state.ts';
 
-/** Long enough for a few heartbeats, each of which carries the commit. */
+/**
+ * How long a removed member stays on the list. This is long enough for a few heartbeats, each of
+ * which tells the member that its removal is committed.
+ */
 export const REMOVED_PEER_GRACE_MS: Millis = 1_000;
 
 export class PeerList {
@@ -27,7 +30,10 @@ export class PeerList {
     this.#transport = transport;
   }
 
-  /** A removed member keeps its role for the grace period, so that a leader can hand over. */
+  /**
+   * The role that decides which messages `id` may send. A removed member keeps its role while it
+   * stays on the list, so that a leader that has removed itself can still hand over.
+   */
   roleOf(state: ClusterState, id: NodeId): Role {
     const member = memberById(state, id) ?? this.#leaving.get(id)?.member;
     if (member !== undefined) return roleOf(member);
@@ -64,8 +70,8 @@ export class PeerList {
 
   /**
    * The peers and their addresses. A joining node replays log entries from before its admission,
-   * whose addresses may be outdated. So until it finds itself among the members, it keeps the
-   * addresses that it was told at first.
+   * and the addresses in those entries may be outdated. So until the replayed state lists the node
+   * as a member, it keeps the addresses that it was given when it was admitted.
    */
   #currentPeers(state: ClusterState): readonly PeerAddress[] {
     const peers = peersOf(state.members, this.#selfId).map(addressOf);

@@ -1,6 +1,7 @@
 /**
- * Tracks each proposed command until it is applied: queued while Raft cannot accept it, then at an
- * index in the log. The caller gets the command's result, or an error if the outcome is unknown.
+ * Tracks each proposed command until it is applied. A command waits in a queue while Raft cannot
+ * accept it, and is then tracked by its index in the log. The caller gets the command's result, or
+ * an error if the outcome is unknown.
  */
 import { unreachable } from '../../base/assert.ts';
 import type { Clock, Timer } from '../../base/clock.ts';
@@ -11,7 +12,7 @@ import { nodeStopped, noQuorum } from '../refusals.ts';
 import { encodeCommand } from '../state/codec.ts';
 import { type Command, type CommandResult, confChangeOf } from '../state/command.ts';
 
-/** Further proposals fail with `busy`. */
+/** While this many proposals wait to be applied, further ones fail with `busy`. */
 export const MAX_WAITING_PROPOSALS = 64;
 
 /** The result of an applied command. */
@@ -86,7 +87,10 @@ export class Proposals {
     }
   }
 
-  /** The entry at `index` was applied. `result` is null for the core's own entries. */
+  /**
+   * Call when the entry at `index` was applied. `result` is null for an entry that Raft itself has
+   * added, which carries no command.
+   */
   applied(index: Index, term: Term, result: CommandResult | null): void {
     if (this.#open.size === 0) return;
     for (const proposal of this.#open) {
@@ -97,7 +101,10 @@ export class Proposals {
     }
   }
 
-  /** A snapshot replaced the log up to `index`, so the outcome of proposals there is unknown. */
+  /**
+   * Call when a snapshot has replaced the log up to `index`. A snapshot does not show which
+   * commands it includes, so the proposals up to that index fail with an unknown outcome.
+   */
   skippedTo(index: Index): void {
     for (const proposal of this.#open) {
       if (proposal.entry !== null && proposal.entry.index <= index) {

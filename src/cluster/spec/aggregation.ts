@@ -14,7 +14,10 @@ export function aggregateOf(pool: Announcement, address: string): string | null 
   return length === undefined ? null : subnetOf(address, length);
 }
 
-/** The ranges that do not consist of whole prefixes, which would cover other addresses. */
+/**
+ * The pool's ranges that do not begin and end at the boundary of an announced prefix. The prefix
+ * would then also attract traffic for addresses outside the range.
+ */
 export function unalignedRanges(pool: Announcement & Pick<PoolSpec, 'addresses'>): string[] {
   return pool.addresses.filter((text) => {
     const range = parseRange(text);

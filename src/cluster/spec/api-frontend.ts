@@ -3,8 +3,9 @@ import { isKubernetesApi, KUBERNETES_PORT } from './defaults.ts';
 import type { FrontendSpec, Spec } from './spec.ts';
 
 /**
- * Whether a frontend serves the Kubernetes API. A migration from HAProxy can leave it with another
- * name and port, so its backends' port counts too.
+ * Whether a frontend serves the Kubernetes API. After a migration from HAProxy, the API's frontend
+ * may have neither the usual name nor the usual port. So a frontend also counts if its backends use
+ * the API's port.
  */
 export function servesApi(frontend: FrontendSpec): boolean {
   const { members, static: servers } = frontend.backends;

@@ -1,5 +1,6 @@
 /**
- * Spec ⇄ protobuf. Defaults are stored too, so a later version's defaults do not change the spec.
+ * Converts a spec to protobuf and back. Fields that have their default value are stored too, so
+ * that a stored spec keeps its meaning if a later version changes a default.
  */
 
 import * as pb from '../../../proto/gen/state.ts';

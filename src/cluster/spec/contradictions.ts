@@ -1,6 +1,6 @@
 /**
- * Validation across the fields of a spec document. It also accepts a partly invalid document, so
- * that all errors are reported at once.
+ * Finds fields of a spec document that contradict each other. It also works on a document of which
+ * the schema has rejected parts, so that the operator sees both kinds of error at once.
  */
 
 import type { Work } from '../../base/slices.ts';
@@ -120,7 +120,11 @@ function frontendProblems(path: string, frontend: FrontendDraft, options: ParseO
   ];
 }
 
-/** Direct server return keeps the VIP and its port in the packet, and only `ipvs` supports it. */
+/**
+ * The problems of backends whose mode is not `masquerade`. The other modes, in which the backend
+ * replies directly to the client, leave the VIP and its port in the packet, and work only with the
+ * data path `ipvs`.
+ */
 function modeProblems(path: string, { dataPath, port, backends }: FrontendDraft): string[] {
   return backends.static.flatMap((backend, index) => {
     const { mode } = backend;

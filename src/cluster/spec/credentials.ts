@@ -13,8 +13,8 @@ export function credentialsOf(check: Draft): CredentialsSpec {
 }
 
 /**
- * Whether any health check has credentials. Older versions would drop those fields and probe
- * anonymously.
+ * Whether any health check has credentials. Such a spec needs support from every member, because an
+ * older member would drop those fields and probe anonymously.
  */
 export function usesCredentials({ frontends }: Spec): boolean {
   return frontends.some(({ healthCheck }) => credentialFields.some((key) => healthCheck[key]));

@@ -7,7 +7,7 @@ export const MAX_FRONTENDS = 1_024;
 export const MAX_STATIC_BACKENDS = 256;
 export const MAX_ALLOWED_SOURCES = 1_024;
 
-/** Works unconfigured on kubeadm, k3s, RKE2 and Talos. */
+/** This check works without further settings on kubeadm, k3s, RKE2 and Talos. */
 export const defaultHealthCheck: HealthCheckSpec = {
   type: 'https',
   path: '/readyz',
@@ -22,15 +22,16 @@ export const defaultHealthCheck: HealthCheckSpec = {
 };
 
 /**
- * The default path up to state format 6. Because it ignores etcd, an API server whose etcd member
- * hung kept getting connections.
+ * The health check's default path in releases up to state format 6. That path ignores etcd, so an
+ * API server whose etcd member hung kept getting connections.
  */
 const formerDefaultPath = '/readyz?exclude=etcd&exclude=etcd-readiness';
 
 /**
- * The health check to run, given the one in the spec. The former default path is replaced here, and
- * not in the stored spec. Each host thus uses the new path as soon as it is upgraded, even if
- * someone applies a spec that was exported earlier.
+ * The health check to run, given the one in the spec. If the spec has the former default path, the
+ * present default is used instead. The replacement is made at run time and the stored spec stays as
+ * it is. Each host thus uses the new path as soon as it is upgraded, even if someone applies a spec
+ * that was exported earlier.
  */
 export function effectiveHealthCheck(check: HealthCheckSpec): HealthCheckSpec {
   return check.path === formerDefaultPath ? { ...check, path: defaultHealthCheck.path } : check;

@@ -95,7 +95,10 @@ function* frontendSections(before: Spec, after: Spec): Generator<Section | null>
   }
 }
 
-/** Leaves out the backends that are the same in `other`. */
+/**
+ * The frontend as the document shows it, without the static backends that are unchanged in `other`,
+ * which is the same frontend on the other side of the diff.
+ */
 function bodyOf(frontend: FrontendSpec, other: FrontendSpec | undefined): unknown {
   const { backends } = frontend;
   const others = new Map(other?.backends.static.map((each) => [itemName(each, 0), each]));
@@ -213,7 +216,8 @@ function itemName(item: unknown, index: number): string {
   if (typeof item !== 'object' || item === null) return String(index);
   if ('name' in item) return String(item.name);
   if (!('address' in item)) return String(index);
-  // Several BGP peers may have one address, each for other hosts.
+  // Several BGP peers may have the same address if they apply to different hosts, so the hosts are
+  // part of a peer's name.
   if ('hosts' in item) return `${item.address} ${peerScope(item as BgpPeerSpec)}`.trim();
   return 'port' in item ? `${item.address}:${item.port}` : String(item.address);
 }

@@ -112,7 +112,10 @@ function httpBody({
   };
 }
 
-/** Without a CA file, `trust` is always explicit. */
+/**
+ * The fields that say how a health check verifies the server's certificate. If there is no CA file,
+ * the field `trust` is always written out.
+ */
 function trustBody({
   caFile,
   systemTrust,
@@ -147,7 +150,7 @@ function healthCheckBody(check: HealthCheckSpec): Readonly<Record<string, unknow
 export interface ExtraFrontend {
   readonly port: number;
   readonly check: 'tcp' | 'https';
-  /** In place of `check`, the health check probes the member's API server. */
+  /** If set, `check` is ignored, and a member counts as healthy when its API server is. */
   readonly followsApi?: boolean;
 }
 

@@ -21,7 +21,10 @@ export function formatDuration(ms: number): string {
 /** The last instant that a Date can hold, ms since 1970. */
 const LAST_INSTANT_MS = 8.64e15;
 
-/** RFC 3339 in UTC. Clamps `wallMs` rather than throwing, because it may come from the log. */
+/**
+ * Formats a time as RFC 3339 in UTC. A time outside the range of a Date is clamped, because it may
+ * come from a Raft log entry, and applying an entry must not throw.
+ */
 export function isoTime(wallMs: number): string {
   return new Date(Math.min(Math.max(0, wallMs), LAST_INSTANT_MS)).toISOString();
 }

@@ -1,6 +1,7 @@
 /**
- * Remembers the encodings of frontends. Raft encodes and decodes a spec within one turn of the
- * event loop; with this, that costs only as much as the frontends that are new.
+ * Remembers the encodings of frontends. Raft encodes and decodes a whole spec within one turn of
+ * the event loop, which blocks the agent meanwhile. With this cache, only new or changed frontends
+ * add to that time.
  */
 import { mapping, type Work } from '../../base/slices.ts';
 import { MAX_FRONTENDS } from './defaults.ts';

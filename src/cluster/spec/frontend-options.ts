@@ -77,7 +77,10 @@ export function tooManySources(frontends: readonly (FrontendDraft | null)[]): st
   return [`spec.frontends: must have ${limit} (has ${total})`];
 }
 
-/** Whether any member can check a VIP by connecting to this frontend. */
+/**
+ * Whether every member can connect to this frontend to test that its VIP is reachable. That needs
+ * TCP, and no `allowedSources`, which might exclude the member.
+ */
 export function isOpenToMembers({ protocol, allowedSources }: FrontendSpec): boolean {
   return protocol === 'tcp' && allowedSources === undefined;
 }
@@ -86,7 +89,10 @@ export function usesCheckHost({ healthCheck }: FrontendSpec): boolean {
   return healthCheck.host !== undefined;
 }
 
-/** A warning for each frontend whose backends differ in a weight that has no effect. */
+/**
+ * A warning for each frontend that gives its backends different weights although its scheduler,
+ * `round-robin`, ignores weights.
+ */
 export function ignoredWeights(frontends: readonly FrontendSpec[]): string[] {
   return frontends.flatMap(({ name, scheduler, backends }) => {
     // Members have weight 1.

@@ -1,12 +1,17 @@
-/** Which BGP sessions use graceful restart (RFC 4724), which applies to all their routes. Pure. */
+/**
+ * Decides which BGP sessions use graceful restart (RFC 4724). With it, a router keeps a host's
+ * routes for a while after the session has dropped. It applies to all routes of a session, so each
+ * of those routes must be safe to keep. Pure.
+ */
 import type { Millis } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
 import { type Announcement, type BgpPeerSpec, isAmong } from './routing.ts';
 import type { Spec } from './spec.ts';
 
 /**
- * How long a router keeps a host's routes after the session has dropped. That is enough to replace
- * the agent's pod, but the routes of a host that has halted stay just as long.
+ * How long a router keeps a host's routes after the session has dropped. This is long enough to
+ * replace the agent's pod. The price is that the router also keeps sending traffic to a halted host
+ * for this long.
  */
 export const RESTART_MS: Millis = 60_000;
 
@@ -15,9 +20,10 @@ export function isSentTo(peer: BgpPeerSpec, { announce, peers }: Announcement): 
 }
 
 /**
- * Why graceful restart cannot be used with this peer, or null. The obstacle is a VIP or pool whose
- * routes the peer receives, and must not keep while the agent is down. That includes a
- * control-plane VIP even in ECMP mode, because a host does not serve it without its agent.
+ * Why graceful restart cannot be used with this peer, or null if it can. It cannot if the peer
+ * receives a route that it must not keep while the agent is down. Those are the routes of a pool
+ * without ECMP, and of any control-plane VIP. A control-plane VIP counts even with ECMP, because a
+ * host does not serve it without its agent.
  */
 export function restartObstacle(peer: BgpPeerSpec, { vips, pools }: Spec): string | null {
   const vip = peer.owner === undefined && vips.find((it) => isSentTo(peer, it));
@@ -50,7 +56,8 @@ export function sessionRestartWarnings(before: Spec, after: Spec): string[] {
       `which can break connections: it turns graceful restart ${reason}`
     );
   });
-  // Several peers can have one address, each for other hosts.
+  // Several peers can have the same address if they apply to different hosts. Their warnings would
+  // be identical, so duplicates are dropped.
   return [...new Set(warnings)];
 }
 

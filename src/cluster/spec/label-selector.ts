@@ -11,7 +11,10 @@ export interface LabelRequirement {
   readonly values?: readonly string[];
 }
 
-/** All of its parts must match, so an empty one matches everything. Empty parts are absent. */
+/**
+ * A selector matches if all of its parts match, so a selector without parts matches everything. A
+ * part that would be empty is left out.
+ */
 export interface LabelSelector {
   readonly matchLabels?: Labels;
   readonly matchExpressions?: readonly LabelRequirement[];

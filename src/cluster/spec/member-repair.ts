@@ -7,8 +7,8 @@ export interface MemberRepairSpec {
 }
 
 /**
- * The default delay is longer than a restart of the agent takes, and shorter than it takes to
- * provision the next machine.
+ * The default delay is longer than a restart of the agent takes, so that a restart does not count
+ * as a failure. It is also shorter than the time needed to provision a new machine.
  */
 export const defaultMemberRepair: MemberRepairSpec = { enabled: true, delayMs: 30_000 };
 

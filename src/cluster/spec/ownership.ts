@@ -1,6 +1,8 @@
 /**
- * Each pool and BGP peer has one owner: the spec document, or a Kubernetes resource. The replicated
- * spec holds both kinds, the document's first, and each owner can replace only its own.
+ * Each pool and BGP peer has one owner. That is either the spec document, which the operator
+ * applies, or a Kubernetes resource (an AddressPool or a BGPPeer). The replicated spec holds both
+ * kinds, and lists the document's first. A change from one owner leaves the other owner's pools and
+ * peers as they are.
  */
 import { MAX_POOLS, poolContains, poolOverlaps } from './pools.ts';
 import { type BgpPeerSpec, isSameSession, MAX_PEERS } from './routing.ts';
@@ -12,7 +14,7 @@ export interface Resources {
   readonly peers: readonly BgpPeerSpec[];
 }
 
-/** Replaces all that Kubernetes owns. Since format 8. */
+/** The command that replaces all pools and peers that Kubernetes owns. Since format 8. */
 export interface SetResources extends Resources {
   readonly type: 'set-resources';
 }
@@ -91,7 +93,10 @@ export function peerConflict(peer: BgpPeerSpec, { peers }: Taken): string | null
   return peers.length < MAX_PEERS ? null : `exceeds the limit of ${MAX_PEERS} peers`;
 }
 
-/** The first collision between the two owners, or null. */
+/**
+ * Describes the first pool or peer of Kubernetes that collides with the spec document; null if none
+ * does.
+ */
 export function ownerConflict(spec: Spec): string | null {
   const pools = spec.pools?.filter(({ deleted }) => !deleted) ?? [];
   const resources = resourcesOf({ ...spec, pools });

@@ -37,7 +37,10 @@ import type { FrontendSpec, HttpSpec, Spec, TlsTrustSpec } from './spec.ts';
 export interface ParsedDocument {
   /** `metadata.name`, if given. */
   readonly clusterName: string | null;
-  /** `metadata.revision`, on which the edit is based; null to replace any revision. */
+  /**
+   * `metadata.revision`: the revision of the spec that the author started from. If it is null, the
+   * document may replace any revision.
+   */
   readonly revision: number | null;
   readonly spec: Spec;
 }
@@ -54,8 +57,9 @@ export function parseSpecDocument(document: unknown, options: ParseOptions): Par
 const ENOUGH_PROBLEMS = 100;
 
 /**
- * Whether parsing this document could keep the main thread busy for too long. If so, the standby
- * threads, which renew the lease meanwhile, should be started first.
+ * Whether parsing this document could block the main thread for so long that the lease runs out. If
+ * so, the caller should first start the standby threads, which renew the lease while the main
+ * thread is busy.
  */
 export function isLargeDocument(document: unknown): boolean {
   const { vips, frontends } = lists(document);
@@ -70,7 +74,8 @@ export function isLargeDocument(document: unknown): boolean {
 
 /** Like {@link parseSpecDocument}, but can be interrupted after each frontend. */
 export function* parsingSpec(document: unknown, options: ParseOptions): Work<ParsedDocument> {
-  // Counted first, because checking ten thousand items would take seconds.
+  // Refuse lists that are too long before validating their items, because validating ten thousand
+  // items would take seconds.
   const problems = tooMany(document);
   if (problems.length > 0) throw invalid(problems);
   const parse = <T>(schema: z.ZodType<T>, value: unknown, ...at: PropertyKey[]): T | null => {

@@ -1,4 +1,7 @@
-/** A pool's gateways: their syntax, and the rules that the spec has for them. */
+/**
+ * Parses and validates a pool's gateways, the routers through which its VIPs reply to clients in
+ * other subnets.
+ */
 import { nowhere } from '../../base/interface-selector.ts';
 import { canonicalIp, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { firstAddresses, poolContains } from './pools.ts';
@@ -29,7 +32,7 @@ export function gatewayProblem(text: string): string | null {
   return isLinkLocal6(gateway.address) ? null : vipProblem(gateway.address);
 }
 
-/** Why a valid gateway is probably no router, or null. */
+/** Why a gateway's address, although valid, is probably not that of a router; null if it may be. */
 export function unlikelyRouter(
   address: string,
   subnets: Subnets['addresses'],

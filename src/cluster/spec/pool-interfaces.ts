@@ -2,7 +2,10 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import type { PoolSpec } from './spec.ts';
 
-/** These rely on all members and clients of a VIP being on one link. */
+/**
+ * A pool with several interfaces cannot use these fields, because they rely on all members and
+ * clients of a VIP being on one link.
+ */
 const singleLinkFields = ['dhcp', 'shared', 'spread'] as const;
 
 interface Draft extends Partial<Record<(typeof singleLinkFields)[number], unknown>> {
@@ -10,7 +13,9 @@ interface Draft extends Partial<Record<(typeof singleLinkFields)[number], unknow
   readonly interfaces?: readonly string[] | undefined;
 }
 
-/** A single selector is stored as `interface`. */
+/**
+ * The pool's fields for these interface selectors: `interface` for one, `interfaces` for several.
+ */
 export function interfaceFields(
   selectors: readonly string[],
 ): Pick<PoolSpec, 'interface' | 'interfaces'> {

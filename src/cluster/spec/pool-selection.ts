@@ -20,7 +20,7 @@ export interface NodePreference<Selector = LabelSelector> {
   readonly preference: Selector;
 }
 
-/** Lists are absent rather than empty. */
+/** The fields that choose a pool's Services and nodes. A list that would be empty is left out. */
 export interface PoolSelection {
   /** Namespaces that may use the pool, in addition to those in `namespaces`. */
   readonly namespaceSelectors?: readonly LabelSelector[];
@@ -28,7 +28,8 @@ export interface PoolSelection {
   /** The Nodes that may hold its VIPs. */
   readonly nodeSelectors?: readonly LabelSelector[];
   /**
-   * Among the Nodes that may hold a VIP, those with the highest sum of matching weights come first.
+   * Ranks the Nodes that may hold a VIP. Each Node scores the weights of the selectors that match
+   * it, and the Nodes with the highest score are preferred.
    */
   readonly preferredNodeSelectors?: readonly NodePreference[];
   /** A pool with a lower number is tried first. Pools without a priority are tried last. */
@@ -40,7 +41,7 @@ type SelectionDraft = Partial<Record<SelectorField, readonly SelectorDraft[] | u
   readonly priority?: number | undefined;
 };
 
-/** The fields that are in use. */
+/** The selection fields of `draft`, without those that are unset or empty. */
 export function selectionOf(draft: SelectionDraft): PoolSelection {
   const lists = selectorFields.map((key) => [key, (draft[key] ?? []).map(selectorOf)] as const);
   const preferredNodeSelectors = (draft.preferredNodeSelectors ?? []).map(

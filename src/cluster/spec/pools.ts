@@ -55,7 +55,10 @@ export function formatRange({ family, first, last }: AddressRange): string {
   return [...new Set([first, last])].map((value) => addressOf(family, value)).join('-');
 }
 
-/** Splits a typed list at commas and spaces, except for the spaces around the dash of a range. */
+/**
+ * Splits a list of ranges, as a user has entered it, at commas and spaces. Spaces around the dash
+ * of a range do not split it.
+ */
 export function splitRanges(text: string): string[] {
   const separator = /,|(?<![\s\p{Dash_Punctuation}\u2212])\s+(?![\s\p{Dash_Punctuation}\u2212])/u;
   return text
@@ -82,7 +85,10 @@ export function poolOverlapsSubnet(pool: Pool, subnet: string): boolean {
   );
 }
 
-/** The ranges of a pool that selects its interface by subnet, for which no subnet matches. */
+/**
+ * A pool may leave it to each range's subnet to decide the interface. For such a pool, returns the
+ * ranges that are in none of `subnets`, and so would have no interface.
+ */
 export function rangesOutside(
   pool: Pick<PoolSpec, 'addresses' | 'interface' | 'interfaces' | 'announce'>,
   subnets: readonly string[],
@@ -93,7 +99,9 @@ export function rangesOutside(
   );
 }
 
-/** The CIDR of the subnet of an interface's address; null for a host address. */
+/**
+ * The CIDR of the subnet of an interface's address; null for a /32 or /128, which has no subnet.
+ */
 export function subnetOf(address: string, prefixLength: number): string | null {
   const host = single(address);
   const hostBits = BigInt((host?.family === 4 ? 32 : 128) - prefixLength);
@@ -156,11 +164,14 @@ export function hasOnlySkippedAddresses(pool: Pool): boolean {
   return pool.addresses.length > 0 && poolSize(pool) === 0;
 }
 
-/** Follows the name of a pool for which {@link hasOnlySkippedAddresses} is true, in a message. */
+/**
+ * The text that follows a pool's name in a message, if {@link hasOnlySkippedAddresses} is true for
+ * the pool.
+ */
 export const ONLY_SKIPPED =
   'has only addresses that end in .0, .255 or ::, which a Service gets only if it requests one';
 
-/** One line for each range that overlaps another: an address belongs to one pool. */
+/** One error for each range that overlaps another range. An address may belong to only one pool. */
 export function poolOverlaps(pools: readonly Pool[]): string[] {
   const ranges = pools.flatMap((pool, at) =>
     rangesOf(pool).map((range, index) => ({
@@ -206,8 +217,8 @@ export function isAggregated({ aggregationLength, aggregationLengthV6 }: Announc
 }
 
 /**
- * The state format that each newer pool field needs, from format 9 on. The rows of a format that
- * has been released must not change.
+ * The pool fields that were added in state format 9 or later, each with the format that it needs.
+ * Released versions apply the same rules, so the rows of a released format must not change.
  */
 const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) => boolean])[] = [
   [9, (it) => (it.spread ?? it.probe ?? it.shared ?? it.preferredNodeSelectors) !== undefined],

@@ -101,7 +101,7 @@ const peerSchema = z.strictObject({
   routerId: parsed('a non-zero IPv4 address', (text) =>
     ipFamily(text) === 4 && text !== '0.0.0.0' ? text : null,
   ).optional(),
-  // Not echoed in errors, because it may be the password itself.
+  // The error does not repeat the value, because a user may have put the password itself here.
   passwordFile: z
     .string()
     .regex(/^\/[^\0]{1,1024}$/, { error: 'must be the absolute path of a file on each host' })
@@ -190,8 +190,9 @@ export function routingProblems(draft: RoutingDraft & AnnouncedDrafts): string[]
 }
 
 /**
- * Refuses a control-plane VIP by BGP if every peer chooses its hosts only by Node labels. Labels
- * are read from Kubernetes, which may itself need that VIP to start.
+ * Refuses to announce a control-plane VIP by BGP if every peer chooses its hosts only by Node
+ * labels. The labels are read from Kubernetes, which may itself need that VIP to start, so each
+ * would wait for the other.
  */
 function bootstrapProblems({ vips }: AnnouncedDrafts, peers: readonly BgpPeerSpec[]): string[] {
   const at = vips.findIndex(({ announce }) => announce === 'bgp');

@@ -15,7 +15,7 @@ export interface BgpAttributes {
 /** How a VIP or pool is announced. All fields are absent for ARP and NDP. */
 export interface Announcement extends BgpAttributes {
   readonly announce?: 'bgp' | 'route';
-  /** Every ready member announces, instead of one holder. */
+  /** Every ready member announces the route, instead of a single holder. */
   readonly ecmp?: true;
   /** Pools only: the owner of each VIP announces it by ARP and NDP as well. */
   readonly arp?: true;
@@ -56,7 +56,10 @@ export interface BgpPeerSpec {
    * `nodeSelectors`, all members connect.
    */
   readonly hosts: readonly string[];
-  /** The members whose Node matches connect too. Absent rather than empty. */
+  /**
+   * Members whose Node matches one of these connect to the peer, in addition to those in `hosts`.
+   * An empty list is left out.
+   */
   readonly nodeSelectors?: readonly LabelSelector[];
   readonly multihop: boolean;
   readonly holdTimeMs: number;
@@ -69,13 +72,19 @@ export interface BgpPeerSpec {
   /** Copied from a BGPPeer, and not part of the spec document (ownership.ts). */
   readonly owner?: 'kubernetes';
   readonly bfd?: BfdSpec;
-  /** Takes effect only on some sessions (graceful-restart.ts). Since format 12. */
+  /**
+   * Asks for graceful restart. It is used only if the peer may keep all its routes while the agent
+   * is down (graceful-restart.ts). Since format 12.
+   */
   readonly gracefulRestart?: true;
   /** The address families to announce. Absent for both. */
   readonly families?: readonly FamilyName[];
 }
 
-/** The members whose Node matches one of the peers' selectors, as the controller found them. */
+/**
+ * One label selector from a BGP peer's `nodeSelectors`, and the members whose Node it matches. The
+ * controller looks those members up in Kubernetes.
+ */
 export interface SelectedHosts {
   /** As formatted by {@link formatSelector}. */
   readonly selector: string;
@@ -208,8 +217,8 @@ function scopeOfSelector(text: string): string {
 }
 
 /**
- * Whether the two peers would both connect some host to the same address, whatever labels the Nodes
- * have.
+ * Whether two peers describe the same session for some host: they have the same address, and are
+ * certain to share a host. Different selectors that happen to match the same Node do not count.
  */
 export function isSameSession(first: BgpPeerSpec, second: BgpPeerSpec): boolean {
   if (first.address !== second.address) return false;

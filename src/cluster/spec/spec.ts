@@ -13,7 +13,10 @@ export interface VipSpec extends Announcement {
   readonly address: string;
   /** A selector (base/interface-selector.ts); null for "the interface of the VIP's subnet". */
   readonly interface: string | null;
-  /** On an address conflict with a non-member: announce again, or release the VIP for a while. */
+  /**
+   * What the holder does when a host outside the cluster uses the address: `defend` announces the
+   * VIP again, and `yield` releases it for a while.
+   */
   readonly onConflict: 'defend' | 'yield';
   /** The address is leased from a DHCP server, and is held only while that lease lasts. */
   readonly dhcp?: { readonly clientId: string };
@@ -34,9 +37,13 @@ export interface StaticBackend {
   readonly port: number;
   readonly weight: number;
   readonly draining: boolean;
-  /** Used only while no other backend is. Absent rather than false. */
+  /** A backup gets connections only while no regular backend can. The field is omitted if false. */
   readonly backup?: boolean;
-  /** NAT, or direct server return by MAC address or through an IP tunnel. */
+  /**
+   * How packets reach the backend. `masquerade` uses NAT. With the other two, the backend replies
+   * directly to the client: `direct` forwards to its MAC address, and `tunnel` through an IP
+   * tunnel.
+   */
   readonly mode: 'masquerade' | 'direct' | 'tunnel';
 }
 
@@ -83,7 +90,10 @@ export interface HttpSpec {
   readonly tls: { readonly certFile: string; readonly keyFile: string } | null;
   /** Null if backends use plain HTTP. */
   readonly backendTls: TlsTrustSpec | null;
-  /** Acknowledges that client certificates will not reach the API servers. */
+  /**
+   * The operator's consent to terminating TLS in front of the Kubernetes API, which keeps client
+   * certificates from reaching the API servers.
+   */
   readonly terminateKubernetesApi: boolean;
 }
 
@@ -126,7 +136,10 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly name: string;
   /** CIDRs, and ranges written as `FIRST-LAST`. */
   readonly addresses: readonly string[];
-  /** Empty for all, unless there are `namespaceSelectors`. */
+  /**
+   * The namespaces whose Services may use the pool. If this is empty and there are no
+   * `namespaceSelectors`, all namespaces may.
+   */
   readonly namespaces: readonly string[];
   /** As {@link VipSpec.interface}. */
   readonly interface: string | null;
@@ -140,7 +153,7 @@ export interface PoolSpec extends Announcement, PoolSelection {
    * (pool-gateway.ts).
    */
   readonly gateway?: readonly string[];
-  /** False: only for Services that request the pool or one of its addresses. */
+  /** If false, a Service gets an address here only if it requests this pool or that address. */
   readonly autoAssign: boolean;
   /** Each address is leased from a DHCP server, and `addresses` is empty. */
   readonly dhcp?: true;
@@ -159,11 +172,17 @@ export interface PoolSpec extends Announcement, PoolSelection {
   readonly rebalance?: false;
   /** Pods may not connect out from its VIPs. */
   readonly egress?: false;
-  /** Another cluster serves the same addresses, and this is the role of this cluster. */
+  /**
+   * Set if another Holdfast cluster serves the same addresses. The value is the role that our own
+   * cluster has in the pair.
+   */
   readonly shared?: SharedRole;
   /** Copied from an AddressPool, and not part of the spec document (ownership.ts). */
   readonly owner?: 'kubernetes';
-  /** Its AddressPool is gone. It only serves the addresses in use, and may overlap other pools. */
+  /**
+   * The pool's AddressPool resource was deleted. The pool remains only for the addresses that
+   * Services still use, and may overlap other pools.
+   */
   readonly deleted?: true;
 }
 

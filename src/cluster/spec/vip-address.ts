@@ -40,7 +40,7 @@ export function subnetProblem(address: string, links: readonly Subnets[]): strin
   return what && `${what}: choose a free host address`;
 }
 
-/** Says so if `address` is the network or broadcast address of one of the subnets. */
+/** A message if `address` is the network or broadcast address of one of the subnets; else null. */
 export function reservedInSubnet(address: string, subnets: Subnets['addresses']): string | null {
   if (ipFamily(address) !== 4) return null;
   for (const { address: network, prefixLength } of subnets) {
@@ -56,7 +56,7 @@ export function reservedInSubnet(address: string, subnets: Subnets['addresses'])
   return null;
 }
 
-/** A member's own address cannot be a VIP. Null if `address` is not one. */
+/** Why `address` cannot be a VIP if it is a member's own address; null if no member has it. */
 export function memberAddressProblem(
   address: string,
   members: readonly Pick<Member, 'name' | 'address'>[],

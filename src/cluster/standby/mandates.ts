@@ -1,8 +1,8 @@
 /**
  * While the main thread is busy, a standby thread keeps the lease alive (rule R15 of
- * docs/design/lease.md). It needs a mandate for that: permission to extend one leader's lease in
- * one term. This is the main thread's side, which issues and revokes mandates as the Raft core's
- * state changes.
+ * docs/design/lease.md). The standby thread needs a mandate for that, which is the permission to
+ * extend one leader's lease in one term. The code in this file runs on the main thread, and issues
+ * and revokes mandates as the Raft core's state changes.
  */
 import type { Millis } from '../../base/clock.ts';
 import { type Extension, type Mandate, sameMandate } from '../../raft/mandate.ts';
@@ -14,8 +14,9 @@ export interface IssuedMandate extends Mandate {
   /** From 1, and never reused by this process. */
   readonly id: number;
   /**
-   * Whether the cluster uses short grants for Service VIPs. They run out sooner, so the standby
-   * thread covers for a hung leader for less time (`standbyLimitMs`).
+   * Whether the leader's grants for Service VIPs have the shorter of their two lengths. A hung
+   * leader must then be replaced sooner, before the grants run out, so the standby thread keeps its
+   * lease alive for less time (`standbyLimitMs`).
    */
   readonly hasShortGrants: boolean;
 }
@@ -24,8 +25,8 @@ export interface IssuedMandate extends Mandate {
 export interface Standby {
   readonly shared: Pick<SharedLease, 'read' | 'publish' | 'revoke' | 'setFenceOpen'>;
   /**
-   * Sends a mandate to the thread, which gets it some time later. The thread then checks in the
-   * shared memory whether the mandate still applies.
+   * Sends a mandate to the thread. The message takes time to arrive, and the mandate may be revoked
+   * meanwhile, so the thread checks in the shared memory whether it still applies.
    */
   send(mandate: IssuedMandate | null): void;
 }
@@ -37,7 +38,10 @@ export class Mandates {
   #current: IssuedMandate | null = null;
   #lastId = 0;
 
-  /** Once this has returned, the previous thread has no effect on the lease or the fence. */
+  /**
+   * Replaces the standby thread. Once this has returned, the previous thread can no longer extend
+   * the lease or the fence.
+   */
   setStandby(standby: Standby | null, issuer: Issuer): void {
     this.#revoke(issuer);
     this.#standby = standby;

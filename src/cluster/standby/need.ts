@@ -14,7 +14,10 @@ export function isLarge(state: ClusterState): boolean {
 }
 
 /**
- * @param otherItems a number of further items, which is added to those of the members and the spec
+ * Whether the configuration has enough items, such as members, VIPs and backends, to need a standby
+ * thread.
+ *
+ * @param otherItems how many items to count in addition to the members and those of the spec
  */
 export function hasLargeSpec({ spec, members }: ClusterState, otherItems = 0): boolean {
   let items = otherItems + members.length + spec.vips.length + (spec.pools?.length ?? 0);
@@ -27,7 +30,8 @@ export function hasLargeSpec({ spec, members }: ClusterState, otherItems = 0): b
 }
 
 export function standbyPeers(members: readonly Member[], selfId: string): readonly Member[] {
-  // Older versions would log each connection of a standby thread as a failed handshake.
+  // Members of older versions are left out, because they would log each connection from a standby
+  // thread as a failed handshake.
   return members
     .filter((member) => member.id !== selfId && votes(member) && mayUseStandby(roleOf(member)))
     .filter(({ formatVersion }) => supports(formatVersion, 'standby-thread'));

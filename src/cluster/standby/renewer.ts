@@ -1,8 +1,9 @@
 /**
  * The standby thread, which keeps the lease alive while the main thread is busy (rule R15 of
- * docs/design/lease.md). It acts only under a mandate: the main thread's permission for one leader
- * and term. On the leader it starts heartbeat rounds of its own when those of the main thread are
- * overdue. On a follower it acknowledges them. It never votes, and knows nothing of the log.
+ * docs/design/lease.md). It acts only under a mandate, which is the main thread's permission to do
+ * so for one leader and term. On the leader, the standby thread sends rounds of heartbeats when the
+ * main thread's rounds are overdue. On a follower, it acknowledges the heartbeats of the leader's
+ * standby thread. It never votes, and knows nothing of the log.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { idleHeartbeatMs } from '../../raft/config.ts';
@@ -16,15 +17,17 @@ import type { SharedLease } from './shared-lease.ts';
 
 const LIMIT_MIN_MS: Millis = 250;
 /**
- * The longest that this thread covers for the main thread. Only the main thread refreshes the VIPs'
- * lifetime in the kernel, and that lifetime has just 2 s to spare.
+ * The longest time for which this thread renews the lease in place of the main thread. The kernel
+ * removes a VIP when the address's lifetime ends, and only the main thread refreshes that lifetime.
+ * It has just 2 s to spare, so a longer time could keep the lease but lose the VIP.
  */
 const LIMIT_MAX_MS: Millis = 1_000;
 
 /**
- * How long this thread covers for a main thread that gets none of its own heartbeat rounds
- * acknowledged. After that, the main thread counts as hung. A hung leader renews no grants for
- * Service VIPs, so its successor must be elected before they run out.
+ * How long this thread keeps renewing the lease while none of the main thread's own heartbeat
+ * rounds is acknowledged. After that, the main thread counts as hung, and the lease is left to
+ * expire. A hung leader renews no grants for Service VIPs, so the limit must leave time to elect a
+ * successor before those grants run out.
  */
 export function standbyLimitMs(timing: Timing, hasShortGrants = false): Millis {
   return Math.min(LIMIT_MAX_MS, Math.max(LIMIT_MIN_MS, grantSlackMs(timing, hasShortGrants)));
@@ -96,7 +99,10 @@ export class StandbyRenewer {
     send({ ...heartbeat, type: 'standby-ack', from: to, to: from });
   }
 
-  /** While the main thread keeps up, this wakes once per round and sends nothing. */
+  /**
+   * Sends a round of heartbeats if the main thread's round is overdue. While the main thread keeps
+   * up, this only wakes once per round and sends nothing.
+   */
   #watch(rounds: Rounds): void {
     const { clock, shared } = this.#deps;
     const { timing, hasShortGrants } = rounds.mandate;

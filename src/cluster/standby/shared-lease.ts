@@ -2,8 +2,9 @@
  * The memory that the main thread shares with the standby thread, which keeps the lease alive while
  * the main thread is busy (rule R15 of docs/design/lease.md). Each method is atomic.
  *
- * The standby thread acts under a mandate, which permits it to extend either a leader's lease or a
- * follower's promise not to vote. It is never both, so both deadlines use the cell `until`.
+ * The standby thread acts under a mandate from the main thread. On a leader, the mandate permits it
+ * to extend the lease. On a follower, it permits it to extend the promise not to vote for another
+ * leader. A node is never both at once, so the one cell `until` holds whichever deadline applies.
  */
 import { assert } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -15,8 +16,9 @@ const BYTES = LOCK_BYTES + CELL_COUNT * Float64Array.BYTES_PER_ELEMENT;
 const NO_MANDATE = 0;
 
 /**
- * A thread gives up on the lock after `LOCK_TIMEOUTS` waits of this length. A single long wait
- * would run out while the whole process is suspended, although the other thread is not at fault.
+ * A thread gives up on the lock after `LOCK_TIMEOUTS` waits of this length. Many short waits are
+ * used because a suspension of the whole process then costs only one of them. It would use up a
+ * single long wait, and the thread would give up although the other thread is not stuck.
  */
 const LOCK_WAIT_MS: Millis = 100;
 const LOCK_TIMEOUTS = 50;
@@ -46,7 +48,10 @@ export class SharedLease {
     return this.#locked(() => this.#get(Cell.rounds));
   }
 
-  /** Allocates nothing under the lock, where a garbage collection would block the other thread. */
+  /**
+   * Copies the shared values. Nothing is allocated while the lock is held, because an allocation
+   * can start a garbage collection, and the other thread would have to wait for that.
+   */
   read(): SharedState {
     this.#acquire();
     this.#copy.set(this.#cells);
@@ -58,7 +63,10 @@ export class SharedLease {
     };
   }
 
-  /** Releases the lock. This is public because the other thread may die while it holds the lock. */
+  /**
+   * Releases the lock. This is public so that, if a thread dies while it holds the lock, the
+   * surviving thread can release it.
+   */
   unlock(): void {
     Atomics.store(this.#lock, 0, 0);
     Atomics.notify(this.#lock, 0);
@@ -113,9 +121,9 @@ export class SharedLease {
   }
 
   /**
-   * Extends the deadline unless it has passed. The clock is read under the lock, because the main
-   * thread may act on an expiry as soon as it has seen one, so an expired deadline must never
-   * return.
+   * Extends the deadline unless it has passed. The main thread may act on an expired deadline as
+   * soon as it has seen it, so an extension must never revive one. The clock is therefore read
+   * under the lock, where the main thread cannot look between the check and the extension.
    */
   #extend(mandateId: number, clock: Clock, until: Millis): boolean {
     if (this.#get(Cell.mandate) !== mandateId) return false;

@@ -48,7 +48,10 @@ import { withHostFacts, withoutPredecessors } from './succession.ts';
 import { checkToken, tokenRole } from './tokens.ts';
 import { frontendCollision } from './vip-services.ts';
 
-/** How long an expired or revoked token is kept, so that errors can give the exact reason. */
+/**
+ * How long an expired or revoked token stays in the state. A host that tries to join with it in
+ * this time is told exactly why it is refused.
+ */
 const DEAD_TOKEN_MEMORY_MS = 7 * 24 * 3600 * 1000;
 
 export interface Applied {
@@ -197,9 +200,9 @@ function setKubernetes(state: ClusterState, command: SetKubernetes, index: numbe
 }
 
 /**
- * Accepts `next`, unless an address would be both a control-plane VIP and a Service VIP, and so
- * could have two holders. Also refuses a new collision between the ports of a frontend and a
- * Service.
+ * Returns the state `next`, or refuses the command in two cases. The first is an address that would
+ * be both a control-plane VIP and a Service VIP, and so could have two holders. The second is a new
+ * collision between the ports of a frontend and a Service.
  */
 function unlessVipsOverlap(state: ClusterState, next: ClusterState, index: number): Applied {
   const collision = frontendCollision(next);
@@ -243,7 +246,7 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
   const member: Member = {
     ...joiner,
     role: joiner.joinsAs === 'speaker' ? 'speaker' : 'learner',
-    // A replacement inherits the priority, but not the drain.
+    // A joiner that replaces a member inherits that member's priority, but starts undrained.
     priority: replaced?.priority ?? 0,
     draining: false,
     macs: predecessor?.macs ?? [],
@@ -262,8 +265,8 @@ function addMember(state: ClusterState, command: AddMember, index: number): Appl
 }
 
 /**
- * Why `joiner` cannot be added, or null. `already` if this name has this key, so that a repeated
- * join is idempotent.
+ * Why `joiner` cannot be added, or null if it can. Returns `already` if a member has both the
+ * joiner's name and its key, so that a repeated join succeeds without adding anything.
  */
 export function memberConflict(
   state: ClusterState,
@@ -368,7 +371,10 @@ export function lastVoter(member: Member): Refusal {
   };
 }
 
-/** Removes `member`. Its ID is never reused, and its MACs stay known. */
+/**
+ * Removes `member`. Its ID is recorded so that it is never reused, and its MACs are kept in
+ * `removedMacs`.
+ */
 function withoutMember(state: ClusterState, member: Member, index: number): ClusterState {
   const removedMacs = [...new Set([...state.removedMacs, ...member.macs])];
   const spec = withoutDrainMarks(state.spec, [member.name]);

@@ -53,8 +53,9 @@ export function bootstrapSnapshot(init: ClusterInit): Snapshot {
 }
 
 /**
- * Lists the peers that a joiner may trust. It has index 0, so the leader's first snapshot replaces
- * it. The joiner's own membership arrives with the log.
+ * The snapshot with which a joining host starts. It only lists the peers that the joiner may trust.
+ * It has index 0, so the leader's first snapshot replaces it. The joiner is not listed in it, and
+ * learns of its own membership from the leader's log.
  */
 export function joinerSnapshot(admitted: AdmitResult): Snapshot {
   const members = admitted.members.map(
@@ -65,8 +66,8 @@ export function joinerSnapshot(admitted: AdmitResult): Snapshot {
       priority: 0,
       draining: false,
       version: '',
-      // An older leader does not send the cluster's format, and other members may be older still,
-      // so assume the lowest.
+      // An older leader does not send the cluster's state format. The other members may be even
+      // older than that leader, so the lowest format is assumed.
       formatVersion: admitted.formatVersion ?? 1,
       certExpires: '',
       macs: [],

@@ -3,7 +3,10 @@ import type { ConfirmCa, RotateCa } from './command.ts';
 import { type ClusterState, memberById } from './state.ts';
 import { tokenUse } from './tokens.ts';
 
-/** Also revokes all join tokens: the holder of the old CA key may have created or seen them. */
+/**
+ * Records the new CA. It also revokes all join tokens, because whoever has the old CA's key may
+ * have created or seen them.
+ */
 export function withRotatedCa(state: ClusterState, { certificate, hash }: RotateCa): ClusterState {
   return {
     ...state,
@@ -14,7 +17,10 @@ export function withRotatedCa(state: ClusterState, { certificate, hash }: Rotate
   };
 }
 
-/** Returns `state` itself for a repeated or outdated confirmation. */
+/**
+ * Records that a member has switched to the new CA. Returns `state` itself if that is already
+ * recorded, or if the confirmation is for another CA.
+ */
 export function withConfirmedCa(state: ClusterState, { id, hash }: ConfirmCa): ClusterState {
   const { ca } = state;
   if (ca?.hash !== hash || ca.confirmedIds.includes(id)) return state;

@@ -71,7 +71,8 @@ export function decodeCommand(bytes: Uint8Array): Command {
 
 export function encodeState(state: ClusterState): Uint8Array {
   return pb.ClusterState.encode({
-    // The oldest member must be able to catch up from this snapshot.
+    // The snapshot is labeled with the lowest format among the members. A member refuses a format
+    // newer than its own, and even the oldest must be able to catch up from this snapshot.
     formatVersion: clusterFormatVersion(state),
     clusterId: state.clusterId,
     clusterName: state.clusterName,

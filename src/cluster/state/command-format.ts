@@ -22,7 +22,10 @@ interface Rule {
 
 type CommandOf<T extends Command['type']> = Extract<Command, { readonly type: T }>;
 
-/** Commands of this type need `format`: all of them, or those for which `uses` is truthy. */
+/**
+ * A rule that commands of this type need the state format `format`. If `uses` is given, the rule
+ * applies only to the commands for which it returns a truthy value.
+ */
 function rule<T extends Command['type']>(
   format: number,
   type: T,
@@ -36,7 +39,10 @@ function specRule(format: number, uses: (spec: Spec) => unknown): Rule {
   return rule(format, 'set-spec', ({ spec }) => uses(spec));
 }
 
-/** For the pools of the spec, and those of AddressPool resources. */
+/**
+ * The rules for pool fields that need `format`. A pool can arrive in the spec or as an AddressPool
+ * resource, so both commands get a rule.
+ */
 function poolRules(format: number): readonly Rule[] {
   const uses = (pool: PoolSpec): boolean => poolFormat(pool) === format;
   return [
@@ -45,7 +51,9 @@ function poolRules(format: number): readonly Rule[] {
   ];
 }
 
-/** The rules of the format that no release has yet. Add new fields here. */
+/**
+ * The rules of the next state format, which is not released yet. Add the rules for new fields here.
+ */
 export const unreleased: readonly Rule[] = [];
 
 /** Members of released versions apply these rules too, so they never change. */
@@ -103,7 +111,8 @@ const released: readonly Rule[] = [
   specRule(7, ({ frontends }) => frontends.some(usesFormat7Options)),
   specRule(7, ({ pools }) => pools !== undefined),
   specRule(7, ({ vips }) => vips.some(({ dhcp, dnsName }) => dhcp || dnsName)),
-  // Older versions have fixed-size kernel tables and filters for VIPs.
+  // Older versions cannot hold more than 32 VIPs, because their kernel tables and filters have a
+  // fixed size.
   specRule(7, ({ vips }) => vips.length > 32),
   { format: 7, applies: addsDnsName },
   rule(7, 'set-allocations'),

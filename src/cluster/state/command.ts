@@ -19,7 +19,9 @@ export type Command =
   | {
       readonly type: 'set-spec';
       readonly spec: Spec;
-      /** Refused unless this is the current revision; null skips the check. */
+      /**
+       * The command is refused unless this is the spec's current revision. Null skips the check.
+       */
       readonly expectedRevision: number | null;
     }
   | AddMember
@@ -62,15 +64,17 @@ export interface AddMember {
   readonly tokenId: string;
   readonly nowWallMs: number;
   /**
-   * Removed in the same entry, so that a crash cannot leave the cluster a member short. At most one
-   * voter changes, which needs no joint configuration.
+   * A member that the joiner replaces. It is removed by the same log entry, so that a crash between
+   * two entries cannot leave the cluster a member short. The joiner starts as a learner, so at most
+   * one voter changes, and Raft needs no joint configuration.
    */
   readonly replaces?: NodeId;
   /** The replaced member ran on the same host, which may still serve its connections. */
   readonly isSameHost?: true;
   /**
-   * Set with `isSameHost`, since format 11: the ID of the first member on this host. The joiner
-   * then also inherits what is known about the host's Node, endpoints and links (succession.ts).
+   * A host gets a new member ID each time that it joins. This is the ID that it had the first time.
+   * If it is set, the joiner also inherits what is known about the host's Node, endpoints and links
+   * (succession.ts). It is set only together with `isSameHost`. Since format 11.
    */
   readonly hostId?: NodeId;
 }
@@ -89,7 +93,10 @@ export interface RotateCa {
   /** PEM. */
   readonly certificate: string;
   readonly hash: string;
-  /** Hash of the CA that is replaced, so that only one of two concurrent rotations succeeds. */
+  /**
+   * The hash of the CA that is replaced. It must still be the current CA, so that only one of two
+   * concurrent rotations succeeds.
+   */
   readonly replaces: string;
 }
 
@@ -122,7 +129,8 @@ export function confChangeOf(command: Command): ConfChange | null {
       return { mode: 'simple', changes: [...removal, { type: 'add-learner', id }] };
     }
     case 'promote-members':
-      // Joint consensus avoids an intermediate configuration with an even number of voters.
+      // Several learners are promoted in one step, by Raft's joint consensus. Promoting them one by
+      // one would pass through an even number of voters.
       return {
         mode: command.ids.length > 1 ? 'joint' : 'simple',
         changes: command.ids.map((id) => ({ type: 'add-voter', id })),

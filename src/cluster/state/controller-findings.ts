@@ -1,4 +1,7 @@
-/** What only the controller can see, replicated for the status of every member. Since format 9. */
+/**
+ * Problems that only the leader's controller can see, because it watches Kubernetes. They are
+ * replicated so that `status` can show them on every member. Since format 9.
+ */
 
 export interface ControllerFinding {
   /** `namespace/name` of a Service, or the kind and name of a resource. */
@@ -8,7 +11,10 @@ export interface ControllerFinding {
 
 export interface FindingList {
   readonly count: number;
-  /** Only the first few of `count` are stored, which bounds the replicated state. */
+  /**
+   * The first few findings. The rest are only counted in `count`, to keep the replicated state
+   * small.
+   */
   readonly first: readonly ControllerFinding[];
 }
 
@@ -28,7 +34,7 @@ export interface DeadEndpoints {
      * endpoint.
      */
     readonly keptServices: number;
-    /** The Helm chart sets the controller's options. */
+    /** Whether the Helm chart sets the controller's options. */
     readonly isChart: boolean;
   };
 }
@@ -43,7 +49,10 @@ export interface VipProbe {
   readonly failsOn: string;
 }
 
-/** The fields of an allocation that apply to a control-plane VIP. */
+/**
+ * How Services use a control-plane VIP. These are the fields of a Service VIP's allocation that
+ * also make sense for that kind of VIP.
+ */
 interface VipUse {
   readonly address: string;
   readonly pool: string;
@@ -70,17 +79,24 @@ export interface ControllerFindings {
   readonly lost: FindingList;
   /** AddressPools and BGPPeers whose latest version is not in effect. */
   readonly refused: FindingList;
-  /** How many addresses of a pool belong to hosts or to VIPs of the spec, if any do. */
+  /**
+   * For each pool, how many of its addresses no Service can get, because they belong to hosts or
+   * are control-plane VIPs. Pools without such addresses are not listed.
+   */
   readonly reserved: readonly { readonly pool: string; readonly count: number }[];
-  /** Absent rather than empty. Since format 10. */
+  /**
+   * The unreachable Nodes that still have ready endpoints. Absent if there are none. Since format
+   * 10.
+   */
   readonly deadEndpoints?: readonly DeadEndpoints[];
-  /** The cluster has Nodes, but none runs a member. Since format 10. */
+  /** Set if Kubernetes has Nodes, but no Holdfast member runs on any of them. Since format 10. */
   readonly noMemberIsNode?: true;
-  /** Absent rather than empty. Since format 10. */
+  /** The Services that share a control-plane VIP. Absent if there are none. Since format 10. */
   readonly vipServices?: VipServices;
   /**
-   * Set if kube-proxy was seen in IPVS mode. The value is the `id` of the connection to Kubernetes
-   * at that time, so that the finding does not carry over to a new connection. Since format 11.
+   * Set if kube-proxy was seen in IPVS mode. The value is the `id` that the connection to
+   * Kubernetes had at that time. Each `holdfast kubernetes connect` changes that ID, so the finding
+   * does not carry over to a new connection. Since format 11.
    */
   readonly ipvsSeenBy?: string;
 }

@@ -25,8 +25,9 @@ export function withDemoted(
   const next = members.map((member): Member => {
     if (member === learner) return promoted(member);
     if (!ids.includes(member.id)) return member;
-    // A demoted voter records who took its vote, so that it can get the vote back later. It does
-    // not if it was only standing in for the learner to which it now returns the vote.
+    // When n1 is demoted and the learner n4 takes its vote, n1 records that in `replacedBy`, so
+    // that it can get the vote back later. When n4 later returns the vote to n1, n4 records
+    // nothing, because it was only standing in.
     const hasClaim = learner !== undefined && learner.replacedBy !== member.id;
     return { ...member, role: 'learner', ...(hasClaim && { replacedBy: learner.id }) };
   });

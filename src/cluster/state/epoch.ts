@@ -3,8 +3,9 @@
  * permanently lost quorum, or a host that restores a saved snapshot of the cluster's state. All
  * other members are removed, and their IDs are refused from then on.
  *
- * This host cannot verify that those members are shut down. The operator must confirm it, by naming
- * them in the flag `--fenced`.
+ * If those members still ran, they could elect their own leader and hold the same VIPs. This host
+ * cannot verify that they are shut down, so the operator must confirm it by naming them in the flag
+ * `--fenced`.
  */
 import { OperatingError } from '../../base/errors.ts';
 import { type Entry, emptyConfig, type NodeId, type Snapshot } from '../../raft/types.ts';
@@ -30,13 +31,17 @@ export interface LogAtRest {
 export interface Survivor {
   readonly state: ClusterState;
   readonly self: Member;
-  /** The start of the new epoch: after every index and term that this node has seen. */
+  /**
+   * The log position at which the new epoch starts. It is after every index and term that this node
+   * has seen.
+   */
   readonly at: { readonly index: number; readonly term: number };
 }
 
 /**
- * The state of the survivor `selfId`. It includes entries not known to be committed, because the
- * lost majority may have committed them.
+ * The cluster's state according to the log of the survivor `selfId`. Entries that the survivor does
+ * not know to be committed are applied too, because the members that were lost may have committed
+ * them.
  *
  * @throws OperatingError `nothing-known`, `removed-member`, `witness`, `speaker`
  */
@@ -49,7 +54,7 @@ export function survivorOf(log: LogAtRest, selfId: NodeId): Survivor {
   );
   if (memberById(committed, selfId) === undefined) throw wasRemoved();
   const whole = replay(snapshot, entries);
-  // Ignore the uncommitted tail if it removes the survivor.
+  // If the entries that may be uncommitted remove the survivor itself, use only the committed ones.
   const state = memberById(whole, selfId) === undefined ? committed : whole;
   const self = memberById(state, selfId);
   if (self === undefined) throw wasRemoved();
@@ -59,8 +64,9 @@ export function survivorOf(log: LogAtRest, selfId: NodeId): Survivor {
 }
 
 /**
- * The first snapshot of the new epoch. The removed members' MACs are deliberately forgotten: if one
- * is still running, its replies count as an address conflict and block the claim.
+ * The first snapshot of the new epoch. The removed members' MACs are deliberately forgotten. If one
+ * of those hosts is still running and answers for the VIP, the survivor then takes it for a foreign
+ * host with a conflicting address, and does not claim the VIP.
  */
 export function newEpoch({ state, self, at }: Survivor, clusterId = state.clusterId): Snapshot {
   const gone = state.members.filter(({ id }) => id !== self.id);
@@ -75,8 +81,9 @@ export function newEpoch({ state, self, at }: Survivor, clusterId = state.cluste
   };
   const names = gone.map(({ name }) => name).filter((name) => name !== self.name);
   const { services } = state;
-  // `nodeIds` lists the members that are Kubernetes Nodes. If the removed members stayed in it and
-  // the survivor is not in it, no member could hold a Service VIP.
+  // `nodeIds` lists the members that are Kubernetes Nodes. Unless it is empty, only those members
+  // may hold Service VIPs. So the removed members are dropped from it: a list of only removed
+  // members would keep the survivor from holding any.
   const nodeIds = services?.nodeIds.filter((id) => id === self.id) ?? [];
   return {
     meta: { ...at, config: { ...emptyConfig, voters: [self.id] } },

@@ -8,9 +8,10 @@ export interface FormerAddress {
   readonly uid: string;
   readonly address: string;
   /**
-   * Why the Service had to leave the address: `pool` if the pool was gone, or `sharing` if it could
-   * no longer share the address with other Services. In these two cases the Service moves back when
-   * it can, even if its present address works. Otherwise empty.
+   * Set if the Service was forced off the address: `pool` if the pool was gone, or `sharing` if the
+   * Service could no longer share the address with other Services. The Service then moves back as
+   * soon as it can, even if its present address works. The field is empty if the Service left for
+   * any other reason.
    */
   readonly displacedBy: string;
   readonly atWallMs: number;
@@ -22,7 +23,7 @@ export interface FormerAddressChanges {
   readonly remove: readonly FormerAddress[];
 }
 
-/** Oldest first. */
+/** The records after the changes, oldest first. */
 export function withFormerAddresses(
   records: readonly FormerAddress[],
   { put, remove }: FormerAddressChanges,

@@ -1,19 +1,21 @@
 /**
- * The members that have lost a Service VIP or given it up, and may still serve its connections.
- * A hint for connection handover: the right to hold the VIP does not depend on it.
+ * The members that have lost a Service VIP or given it up, and may still serve its connections. A
+ * VIP's owner is the member to which the leader has assigned it. These records only guide
+ * connection handover, and have no effect on who may hold the VIP.
  *
- * After a VIP has moved from a to b to c, the list is [b, a]. The holder c sends the packets of a
- * connection that it does not know to b, which sends those that it does not know to a.
+ * After a VIP has moved from n1 to n2 to n3, the list is [n2, n1]. If the holder n3 gets a packet
+ * of a connection that it does not know, it sends the packet to n2. If n2 does not know the
+ * connection either, it sends the packet to n1.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 
 /** How long a former owner serves its connections, unless it reports that some are still open. */
 export const HANDOVER_MS: Millis = 3_600_000;
 /**
- * While a former owner's record is younger than this, the VIP has just made a planned move. The VIP
- * is then not moved again automatically, and its new holder may skip its probe. The record of a
- * failover is backdated by this much, so that members of all versions do not take it for such a
- * move.
+ * A former owner's record that is younger than this shows that the VIP has just made a planned
+ * move. The VIP is then not moved again automatically, and its new holder may skip its probe.
+ * Neither must apply after a failover, so the record of a failover is backdated by this much, which
+ * members of all versions understand.
  */
 export const FRESH_MOVE_MS: Millis = 30_000;
 /**
@@ -22,10 +24,11 @@ export const FRESH_MOVE_MS: Millis = 30_000;
  */
 export const ENDED_WALL_MS = 0;
 /**
- * The leader marks whether an owner has failed by adding one of these fractions to the whole
- * milliseconds of the record's time. That is more reliable than judging by the record's age, which
- * depends on two hosts' clocks. The time is stored as a double, so members of all versions preserve
- * the fraction.
+ * A former owner's record has no field that says whether the owner failed or gave the VIP up. So
+ * the leader encodes that in the record's time, by adding one of these two fractions to the whole
+ * milliseconds. Members could also infer a failure from the record's backdated time, but that
+ * depends on two hosts' clocks agreeing. The time is stored as a double, so members of all versions
+ * preserve the fraction.
  */
 const FAILURE_MARK_MS: Millis = 0.5;
 const PLANNED_MARK_MS: Millis = 0.25;
@@ -42,8 +45,8 @@ export interface FormerOwner {
 export type FormerOwners = ReadonlyMap<string, readonly FormerOwner[]>;
 
 /**
- * Of the VIPs that a command takes from their owners, those whose owner is recorded as a former
- * owner.
+ * Accompanies a command that takes VIPs from their owners. For the VIPs in `addresses`, the owner
+ * is recorded as a former owner, so that its connections are handed over.
  */
 export interface PlannedMoves {
   readonly addresses: readonly string[];
@@ -73,9 +76,12 @@ export function plannedTime(nowWallMs: number): number {
 
 /**
  * The time to record for the former owners of the VIPs that one command revokes, given whether each
- * owner has failed. All records of a command share one time. If only some owners have failed, the
- * time is backdated but gets neither fraction, so members judge by its age and see a failover for
- * all. That can reset the clients of a host that was only drained, but lets no client hang.
+ * owner has failed. The time tells members what happened (see `FAILURE_MARK_MS`), but all records
+ * of a command share one time.
+ *
+ * So if only some owners have failed, the time is backdated as for a failover, and gets no
+ * fraction. Members then judge by its age, and treat all those owners as failed. That can reset the
+ * clients of a host that was only drained, but it leaves no client of a failed host hanging.
  */
 export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
   if (!haveFailed.includes(true)) return plannedTime(nowWallMs);
@@ -83,8 +89,9 @@ export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]
 }
 
 /**
- * Whether the owner in a record that has just arrived has failed. The fraction of the record's time
- * says so. Leaders before 0.12.0 add no fraction, so for their records only the age can tell.
+ * Whether a record that has just arrived is of an owner that failed. The leader encodes that in the
+ * fraction of the record's time. If the time has no fraction, as with leaders before 0.12.0, a
+ * failure is recognized by the time being backdated by about `FRESH_MOVE_MS`.
  */
 export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   const mark = releasedWallMs % 1;
@@ -114,8 +121,8 @@ export interface Renewals {
 }
 
 /**
- * Gives the records of the named former owners a new time. That extends the handover for those that
- * still have connections, or ends it if the time is `ENDED_WALL_MS`.
+ * Gives the records of the named former owners a new time. The present time extends the handover,
+ * for owners that still have connections. The time `ENDED_WALL_MS` ends the handover instead.
  */
 export function withRenewals(before: FormerOwners, renewed: Renewals | undefined): FormerOwners {
   if (renewed === undefined) return before;

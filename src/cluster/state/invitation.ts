@@ -1,11 +1,15 @@
 /**
- * The token with which the speaker pods of `kubernetes add-speakers` join. Its description names
- * the Secret that holds it, so that any leader can replace it there. Pure.
+ * The join token that `holdfast kubernetes add-speakers` creates for the speaker pods. The pods
+ * read the token from a Kubernetes Secret. The token's description names that Secret, so that any
+ * leader knows where to write the token's replacement. Pure.
  */
 import { tokenTtlMs } from '../requests.ts';
 import type { ClusterState, JoinToken } from './state.ts';
 
-/** Before 0.7.0 this was the whole description, and the token was not renewed. */
+/**
+ * The start of the token's description. Tokens from before 0.7.0 have only this text, without a
+ * Secret's name, and were not renewed.
+ */
 const prefix = 'made by add-speakers';
 const withSecret = new RegExp(`^${prefix} for ([a-z0-9-]+)/([a-z0-9.-]+)$`);
 /**

@@ -1,6 +1,6 @@
 /**
- * Replicated state of the connection to Kubernetes. It reaches every member and every snapshot, so
- * it holds only the hash of the token.
+ * Replicated state of the connection to Kubernetes. This state reaches every member and every
+ * snapshot, so it must not contain the token for the Kubernetes API, and holds only its hash.
  */
 import { ipFamily } from '../../base/ip.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
@@ -33,7 +33,10 @@ export interface KubernetesSettings {
 export interface DiscoveredServer {
   readonly address: string;
   readonly port: number;
-  /** The server is known to run on a host that is not already a backend as a member. */
+  /**
+   * True if the server is known to run on a host that is not a member. A member's own server is a
+   * backend already.
+   */
   readonly isExternal: boolean;
 }
 
@@ -41,7 +44,10 @@ export interface Discovery {
   readonly apiServers: readonly DiscoveredServer[];
   /** Names of the control-plane nodes that are not members. */
   readonly nonMemberNodes: readonly string[];
-  /** The members that each of the BGP peers' `nodeSelectors` matches. Since format 10. */
+  /**
+   * BGP peers can choose their hosts by Node labels, in `nodeSelectors`. This list has one entry
+   * for each such selector, with the members whose Node it matches. Since format 10.
+   */
   readonly peerHosts?: readonly SelectedHosts[];
 }
 

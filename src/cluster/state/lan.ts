@@ -15,13 +15,16 @@ export interface DhcpRequest {
   readonly pool: string;
   /** `namespace/name` of the Service that first needed the lease; empty for a control-plane VIP. */
   readonly service: string;
-  /** A selector; empty for the default. */
+  /** Selects the interface on which to ask (base/interface-selector.ts); empty for the default. */
   readonly interface: string;
   /** The address to ask for; empty for any. */
   readonly address: string;
-  /** No other address is acceptable. */
+  /** If true, only `address` is acceptable, and not another one that the server offers. */
   readonly isFixed: boolean;
-  /** Sent as option 12, for the server's DNS. Since format 10. */
+  /**
+   * Sent to the DHCP server as option 12, so that the server can enter the name in its DNS. Since
+   * format 10.
+   */
   readonly hostname?: string;
 }
 
@@ -113,8 +116,9 @@ function updated<T>(
  */
 export function withoutUnleasedAllocations<T extends State>(state: T, before = noLan): T {
   const { spec, services, lan = noLan } = state;
-  // A DHCP pool that was removed from the spec keeps its allocations until the controller runs, so
-  // the pools of the earlier leases count too.
+  // Find the pools whose addresses need a lease. A DHCP pool that was removed from the spec keeps
+  // its allocations until the controller runs. The spec no longer names such a pool, so it is found
+  // through its earlier leases.
   const pools = new Set(before.leases.map(({ pool }) => pool));
   for (const { name, dhcp } of spec.pools ?? []) {
     if (dhcp) pools.add(name);

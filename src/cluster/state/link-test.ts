@@ -6,12 +6,13 @@ import type { NodeId } from '../../raft/types.ts';
 
 /**
  * The possible results of a test from one member to another. The state stores each result as its
- * position in this list, so only append to it.
+ * position in this list, so only append to it. The failures are:
  *
  * - `silent`: no packet arrives.
- * - `source`: only packets with the sender's own address arrive.
- * - `stateful`: the SYN arrives, but not the ACK. Connections that began elsewhere pass.
- * - `strict`: as `stateful`, but connections that began elsewhere do not pass either.
+ * - `source`: only packets with the sender's own source address arrive.
+ * - `stateful`: a filter that tracks connections lets the SYN of a new connection through, but not
+ *   its ACK. Packets of connections that began on another path do arrive.
+ * - `strict`: like `stateful`, but packets of connections that began on another path are lost too.
  * - `mtu`: the sender cannot forward the largest segment that the receiver accepts.
  */
 export const pathResults = [
@@ -72,8 +73,10 @@ export function subjectOf({ address, pool }: PathVip): string {
 }
 
 /**
- * @param paths undefined until the first test, which needs all members to support it. Paths count
- *   as open until then, so that an upgrade turns nothing off.
+ * What `holder` may forward to another member for this VIP, according to the test results.
+ *
+ * @param paths undefined until the first test, which runs only once all members support it. Until
+ *   then everything may be forwarded, so that forwarding does not stop during an upgrade.
  */
 export function pathBetween(
   paths: readonly LinkPaths[] | undefined,
@@ -84,8 +87,9 @@ export function pathBetween(
   if (paths === undefined || holder === member) return open;
   const link = linkOf(paths, subjectOf(vip));
   const there = resultOf(link, holder, member);
-  // The way back matters too, because a member returns the packets of connections that it does not
-  // have. They are no larger than those it received, so an `mtu` fault on that way is harmless.
+  // The path from the member back to the holder must work too, because the member returns packets
+  // whose connection it does not have. Those packets have already fitted through the path to the
+  // member, so an `mtu` fault on the way back is ignored.
   const reverse = resultOf(link, member, holder);
   const back = reverse === 'mtu' ? 'passed' : reverse;
   if (there === 'passed' && back === 'passed') return open;

@@ -23,15 +23,19 @@ export interface ProbeFailure extends ProbeGroup {
   /** The failure applies to all VIPs of the group, and not only to `addresses`. */
   readonly isGeneral: boolean;
   /**
-   * The failure is general, but a NetworkPolicy may explain it, so it does not apply to the VIPs of
-   * `Local` Services that are not in `addresses`.
+   * Set if the member seems to fail for the whole group, but a NetworkPolicy may be the cause. The
+   * failure then applies to all VIPs of the group except those of `Local` Services. A `Local` VIP
+   * is still affected if it is listed in `addresses`.
    */
   readonly sparesLocal?: true;
 }
 
 export interface ProbeFindings {
   readonly failures: readonly ProbeFailure[];
-  /** VIPs that answer on no member, despite a ready endpoint and no source ranges. */
+  /**
+   * The VIPs that answer on no member, although they should: their Service has a ready endpoint,
+   * and no `loadBalancerSourceRanges` that could exclude the probe.
+   */
   readonly silent: readonly string[];
 }
 
@@ -62,8 +66,9 @@ function hasTcp({ ports }: Tenant): boolean {
 function covers({ addresses, isGeneral, sparesLocal }: ProbeFailure, vip: PoolVip): boolean {
   if (addresses.includes(vip.address)) return true;
   if (!sparesLocal || vip.localMembers === null) return isGeneral;
-  // A `Local` VIP without a TCP port cannot be probed, so no probe of its own would ever move it
-  // off this member. The failure therefore applies to it, if another node has one of its pods.
+  // The VIP of a `Local` Service is normally spared, and judged by its own probe. But without a TCP
+  // port it cannot be probed, and would stay on this failing member forever. So the failure applies
+  // to such a VIP, provided that it can move to another node that has one of its pods.
   return vip.localMembers.length > 1 && vip.services?.some(hasTcp) === false;
 }
 
@@ -71,7 +76,10 @@ function isInGroup({ address, pool }: PoolVip, group: ProbeGroup): boolean {
   return pool === group.pool && address.includes(':') === group.isIpv6;
 }
 
-/** Why clients would not reach the VIP through this member. `syn` failures come first. */
+/**
+ * The probe failure that shows that clients would not reach the VIP through this member. If there
+ * are failures of both kinds, the one of kind `syn` is returned.
+ */
 export function probeFailureOf(
   { probes }: { readonly probes?: ProbeFindings | undefined },
   id: NodeId,

@@ -10,7 +10,10 @@ export function lacksReadyNode({ kubernetes, services }: ClusterState, id: NodeI
   return notReadyIds.includes(id) || !nodeIds.includes(id);
 }
 
-/** Whether the leader's probes of the member's node fail. Known only while it has endpoints. */
+/**
+ * Whether the leader's probes of the member's Node fail. This is recorded only while the Node has
+ * endpoints, so the result is false for a dead Node without any.
+ */
 export function isNodeDead({ kubernetes, services }: ClusterState, id: NodeId): boolean {
   const node = kubernetes?.memberNodes?.find((it) => it.id === id)?.node;
   return services?.findings?.deadEndpoints?.some((it) => it.node === node) === true;

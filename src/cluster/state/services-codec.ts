@@ -104,11 +104,13 @@ export function placeVipsFromProto(command: pb.PlaceVips): PlaceVips {
 }
 
 /**
- * The message has no field for `sparesLocal`, which marks a failure that applies to all VIPs except
- * those of `Local` Services. Such a failure is therefore stored as two equal entries in a row,
- * which no other failure is. Versions before 0.12.0 preserve both entries, so this needs no new
- * state format. The entries have `isGeneral: false`, because those versions would apply a general
- * failure to `Local` VIPs too, and withdraw their routes.
+ * A probe failure with `sparesLocal` applies to all VIPs except those of `Local` Services. The
+ * protobuf message has no field for that flag, so such a failure is stored as two equal entries in
+ * a row. No other failure is ever stored twice. Versions before 0.12.0 preserve both entries, so
+ * this needs no new state format.
+ *
+ * Both entries have `isGeneral: false`. With `true`, those older versions would apply the failure
+ * to `Local` VIPs too, and withdraw their routes.
  */
 function probesToProto({ failures, silent }: ProbeFindings): pb.ProbeFindings {
   return {

@@ -1,11 +1,12 @@
 /**
- * Replicated state of Service VIPs. The Kubernetes controller writes allocations (which Services
- * use an address); the leader writes assignments (which member holds it). Neither is in the spec.
+ * Replicated state of Service VIPs. The Kubernetes controller writes allocations, which say which
+ * Services use an address. The leader writes assignments, which say which member, the VIP's
+ * *owner*, is to hold it. Neither is in the spec. An owner may hold its VIPs only while it has a
+ * grant, a time-limited permission from the leader.
  *
- * A VIP moves in two entries. The first marks its assignment as revoked. The second names the new
- * owner, once the old one has applied the first or its last grant has run out. A grant is the
- * leader's time-limited permission to hold the assigned VIPs. Rules such as G4 are in
- * docs/design/grants.md.
+ * Moving a VIP takes two log entries. The first marks its assignment as revoked, and the second
+ * names the new owner. The leader writes the second only once the old owner has applied the first,
+ * or the old owner's last grant has run out. Rules such as G4 are in docs/design/grants.md.
  */
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { ControllerFindings } from './controller-findings.ts';
@@ -25,8 +26,8 @@ import type { ProbeFindings } from './probes.ts';
 
 export const MAX_ALLOCATIONS = 4_096;
 /**
- * The length of grants until a leader commits another length. Shorter grants are subject to rule
- * G7.
+ * How long a grant lasts, unless a leader has committed another length. Rule G7 says when grants
+ * may be shorter.
  */
 export const DEFAULT_GRANT_MS: Millis = 1_000;
 
@@ -44,7 +45,10 @@ export interface ServiceUse {
 }
 
 export interface Spread {
-  /** The `localMembers`, each with its number of ready endpoints, or 1 for terminating ones. */
+  /**
+   * The members in the allocation's `localMembers`, each with its number of ready endpoints. A
+   * member whose endpoints are terminating counts as having 1.
+   */
   readonly nodes: readonly { readonly id: NodeId; readonly endpoints: number }[];
   /** `sessionAffinity: ClientIP`. */
   readonly hasAffinity: boolean;
@@ -65,9 +69,15 @@ export interface Egress {
    * Service as its source port. Since format 11.
    */
   readonly singlePods?: readonly string[];
-  /** While no pod is ready: the members that have one, and may hold the VIP. Since format 11. */
+  /**
+   * Set while none of the pods is ready: the members whose node runs one of them, and that may
+   * therefore hold the VIP. Since format 11.
+   */
   readonly members?: readonly NodeId[];
-  /** The Service's VIP of the other family, whose holder holds this one too. Since format 11. */
+  /**
+   * The same Service's VIP in the other IP family. The member that holds that VIP must hold this
+   * one too. Since format 11.
+   */
   readonly follows?: string;
 }
 
@@ -81,7 +91,10 @@ export interface Allocation {
   readonly localMembers: readonly NodeId[] | null;
   /** Identifies the pod selector of `Local` Services that share the address. Since format 10. */
   readonly selectorHash?: number;
-  /** The only one of the pool's `interfaces` on which it is announced. Since format 10. */
+  /**
+   * Set if the VIP is announced on only one of the pool's `interfaces`, namely this one. Since
+   * format 10.
+   */
   readonly interface?: string;
   /**
    * The Service's `healthCheckNodePort`, at which the service proxy of each of `localMembers`
@@ -94,7 +107,10 @@ export interface Allocation {
   readonly nodeScores?: readonly { readonly id: NodeId; readonly score: number }[];
   /** No endpoint serves the VIP, so it gets no holder, and another cluster can take it over. */
   readonly isIdle?: true;
-  /** Its pool allows rebalancing, and a planned move interrupts none of its traffic. */
+  /**
+   * The leader may move the VIP to even out the members, because its pool allows that and a planned
+   * move would interrupt none of its traffic.
+   */
   readonly isMovable?: true;
   /** Set if the holder spreads the connections over the nodes. */
   readonly spread?: Spread;
@@ -134,11 +150,14 @@ export interface ImpairedMember {
   readonly id: NodeId;
   readonly fault: ForwardingFault | null;
   /**
-   * The VIPs that have an endpoint on this member's node, but whose endpoint its service proxy does
-   * not know.
+   * The VIPs that have an endpoint on this member's node according to Kubernetes, while the node's
+   * service proxy does not know of that endpoint.
    */
   readonly unserved: readonly string[];
-  /** Healthier members have taken over its VIPs, so it does not announce ECMP VIPs either. */
+  /**
+   * Whether healthier members have taken over this member's VIPs. If so, this member also stops
+   * announcing the ECMP VIPs.
+   */
   readonly isAvoided: boolean;
   /** Its service proxy failed so recently that it may only be restarting. Since format 10. */
   readonly isRecent?: true;
@@ -150,14 +169,14 @@ export interface ImpairedMember {
  */
 export interface Forwarding {
   /**
-   * Once any member's service proxy has answered at its health endpoint, the `id` of the connection
-   * to Kubernetes at that time. Otherwise empty.
+   * Empty until some member's service proxy has answered at its health endpoint. From then on, it
+   * is the `id` that the connection to Kubernetes had at that time.
    */
   readonly proxySeenBy: string;
   readonly impaired: readonly ImpairedMember[];
   /**
-   * The VIPs of shared pools that their owner does not answer for, because another cluster serves
-   * them. Absent rather than empty.
+   * The VIPs that another Holdfast cluster is serving, in pools that both clusters share. Their
+   * owner in our cluster does not answer for them meanwhile. Absent if there are none.
    */
   readonly standingBy?: readonly string[];
   /** Absent rather than empty. Since format 11. */
@@ -172,8 +191,8 @@ export interface Forwarding {
 }
 
 /**
- * The VIPs whose pods should connect out from the VIP and run on its holder, but whose connections
- * do not get the VIP as their source.
+ * A Service can ask that its pods connect out from its VIP (egress). These lists name the VIPs for
+ * which that fails even for pods on the holder's own node, by cause.
  */
 export interface EgressFaults {
   /** The holder's default route uses another interface. */
@@ -203,12 +222,15 @@ export interface ServiceState {
   readonly assignments: ReadonlyMap<string, Assignment>;
   /**
    * For each member, the index of the latest log entry that took a VIP from it. The member gets no
-   * grant until it has applied that entry.
+   * grant until it has applied that entry, because it would take the grant to cover that VIP too.
    */
   readonly revokedAt: ReadonlyMap<NodeId, Index>;
   /** Members that hold a Service VIP only if no other member can. */
   readonly excludedIds: readonly NodeId[];
-  /** Members that are Kubernetes nodes; others run no kube-proxy. Empty while none is known. */
+  /**
+   * The members that are Kubernetes Nodes. Other members run no kube-proxy, and so get no Service
+   * VIP. The list is empty while no Node is known, and then excludes nobody.
+   */
   readonly nodeIds: readonly NodeId[];
   /** Members whose Node is not ready or has no network. */
   readonly notReadyIds?: readonly NodeId[];
@@ -307,8 +329,8 @@ export function withAllocations(services: ServiceState, command: SetAllocations)
 }
 
 /**
- * Applies a command's revocations and assignments. It skips those that the leader decided on before
- * the VIP's assignment changed.
+ * Applies a command's revocations and assignments. If a VIP's assignment has changed since the
+ * leader made its decision, that decision is out of date, and is skipped.
  */
 export function withPlacement(
   services: ServiceState,

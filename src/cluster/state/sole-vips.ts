@@ -1,13 +1,16 @@
 /**
- * A *sole* VIP is one of a `keep` pool that only one member can hold. Releasing it would help no
- * client, so it stays on that host without an agent. Rule K8 in docs/design/without-quorum.md.
- * Pure.
+ * A *sole* VIP is a VIP in a `keep` pool that only one member can hold. No other member could take
+ * it over, so releasing it would help no client. It therefore stays on its host even while that
+ * host's agent is stopped. See rule K8 in docs/design/without-quorum.md. Pure.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { type Allocation, isEligible, noServices } from './services.ts';
 import type { ClusterState } from './state.ts';
 
-/** How long a sole VIP outlasts its agent, which covers an upgrade that has to pull an image. */
+/**
+ * How long a sole VIP stays up after its agent has stopped. This is long enough for an upgrade that
+ * has to pull an image.
+ */
 export const SOLE_MS: Millis = 600_000;
 
 /**

@@ -1,4 +1,7 @@
-/** Which members get the new connections of a spread Service VIP. Pure. Since state format 9. */
+/**
+ * The holder of a *spread* Service VIP distributes new connections over the nodes that have
+ * endpoints. This file decides which of those nodes get any. Pure. Since state format 9.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { nodeStateOf } from './kubernetes.ts';
 import { pathBetween } from './link-test.ts';
@@ -19,8 +22,10 @@ export interface SpreadNode {
 }
 
 /**
+ * The nodes that have an endpoint of the VIP, each with the reason why it is left out, if it is.
+ *
  * @param isSilent whether a member has stopped answering on the VIP's link
- * @param holder undefined while the VIP has none
+ * @param holder undefined while the VIP has no holder
  */
 export function spreadNodes(
   state: ClusterState,

@@ -8,13 +8,19 @@ import { decodeCommand, decodeState, encodeState } from './codec.ts';
 import { type CommandResult, confChangeOf } from './command.ts';
 import { type ClusterState, emptyState } from './state.ts';
 
-/** Activates membership changes: the Raft core, or a no-op when a log is read offline. */
+/**
+ * The receiver of membership changes. It is normally the Raft core. When a stopped node's log is
+ * read, it is a stub that does nothing.
+ */
 export interface ConfigTarget {
   applyConfChange(change: ConfChange): MemberConfig;
   rejectConfChange(): void;
 }
 
-/** The core's own entry by which it leaves a joint configuration. */
+/**
+ * Raft changes several voters at once by way of a joint configuration. This is the change that ends
+ * it, which the Raft core appends by itself.
+ */
 const leaveJoint: ConfChange = { mode: 'leave', changes: [] };
 
 export class StateMachine {
@@ -44,7 +50,10 @@ export class StateMachine {
     return this.#term;
   }
 
-  /** A joiner's snapshot has index 0; see `joinerSnapshot`. */
+  /**
+   * Replaces the state with the snapshot's. The index may be 0, which is that of the snapshot with
+   * which a joining host starts (`joinerSnapshot`).
+   */
   restore(snapshot: Snapshot): void {
     this.#state = snapshot.data.length === 0 ? emptyState : decodeState(snapshot.data);
     this.#config = snapshot.meta.config;

@@ -1,4 +1,7 @@
-/** The replicated state. It is immutable, so a view remains a consistent snapshot. */
+/**
+ * The replicated state. It is immutable, so code that keeps a reference to it sees consistent
+ * values even while later commands are applied.
+ */
 
 import type { NodeId } from '../../raft/types.ts';
 import { type Feature, supports } from '../features.ts';
@@ -14,7 +17,7 @@ import type { ServiceState } from './services.ts';
  */
 export const FORMAT_VERSION = 12;
 
-/** Enough for any one control plane. */
+/** The most members apart from speakers. This is enough for any one control plane. */
 export const MAX_MEMBERS = 16;
 /** In addition to {@link MAX_MEMBERS}. */
 export const MAX_SPEAKERS = 100;
@@ -25,7 +28,10 @@ export const MAX_TOKENS = 256;
  * be forgotten without a risk of reuse.
  */
 export const MAX_REMOVED_IDS = 1024;
-/** MACs of former members stay known, because switches and neighbors may answer with them. */
+/**
+ * How many MACs of removed members are remembered. They are kept because switches and neighbors may
+ * still answer with them.
+ */
 export const MAX_REMOVED_MACS = 256;
 
 export type MemberRole = 'voter' | 'learner' | 'witness' | 'speaker';
@@ -51,18 +57,24 @@ export interface Member {
   /** `aa:bb:cc:dd:ee:ff` of its VIP interfaces. */
   readonly macs: readonly string[];
   /**
-   * Those of `macs` that the `relay` data path does not use: the MACs of interfaces that only pools
-   * use, and of the ports of bonds. While nftables does not work on the host, it lists all of
-   * `macs`. Absent rather than empty.
+   * Those of `macs` that the `relay` data path does not use. Normally these are the MACs of
+   * interfaces that only pools use, and of the ports of bonds. While nftables does not work on the
+   * host, all of `macs` are listed. Absent if there are none.
    */
   readonly poolMacs?: readonly string[];
   /** Log index at which it was added. */
   readonly joinedIndex: number;
   /** Joined with a witness token, so it may not administer the cluster. */
   readonly restricted?: true;
-  /** On a demoted member: the member that took its vote, and is to return it. */
+  /**
+   * Set on a voter that was demoted to a learner. It names the member that was promoted in its
+   * place, and that is to give the vote back later.
+   */
   readonly replacedBy?: NodeId;
-  /** Set if this member replaced a speaker on the same host: the ID of that host's first member. */
+  /**
+   * Set if this member took the place of a speaker on the same host. It is the member ID that the
+   * host had when it first joined.
+   */
   readonly hostId?: NodeId;
 }
 
@@ -84,7 +96,10 @@ export interface RotatedCa {
   readonly hash: string;
   /** Members that have switched. */
   readonly confirmedIds: readonly NodeId[];
-  /** The most recently removed member when the rotation began; empty for none. */
+  /**
+   * The last item of `removedIds` when the rotation began, or empty if there was none. It shows
+   * whether a member has been removed since.
+   */
   readonly lastRemovedId: NodeId;
 }
 
@@ -130,7 +145,7 @@ export function memberByName(state: ClusterState, name: string): Member | undefi
   return state.members.find((member) => member.name === name);
 }
 
-/** The format of the oldest member, which limits the whole cluster. */
+/** The state format that the cluster may use, which is the newest that all members understand. */
 export function clusterFormatVersion(state: ClusterState): number {
   return state.members.reduce(
     (lowest, member) => Math.min(lowest, member.formatVersion),

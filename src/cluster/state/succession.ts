@@ -8,7 +8,8 @@ import type { ClusterState, Member } from './state.ts';
 
 /**
  * An ID for the member's host that stays the same when a speaker joins again as a voter. The hash
- * that spreads connections over the nodes uses this ID.
+ * that spreads connections over the nodes uses this ID, so that no connection changes its node
+ * then.
  */
 export function hostIdOf({ id, hostId }: Pick<Member, 'id' | 'hostId'>): NodeId {
   return hostId ?? id;
@@ -45,10 +46,10 @@ export function withHostFacts(state: ClusterState, from: NodeId, to: NodeId): Cl
 }
 
 /**
- * Replaces the former IDs of hosts that have joined again with their present ones. A former ID can
- * come back in a change that the controller computed just before it learned of the new member. That
- * would change the hash that spreads connections, and even a moment of that can reset an idle
- * connection.
+ * Replaces the former IDs of hosts that have joined again with their present IDs. The join has
+ * already done that once. But a former ID can come back in a change that the controller computed
+ * just before it learned of the new member. The hash that spreads connections would then choose
+ * other nodes, and even a moment of that can reset an idle connection.
  */
 export function withoutPredecessors(state: ClusterState): ClusterState {
   let corrected = state;

@@ -1,10 +1,11 @@
 /**
  * Tokens, in kubeadm's form `abcdef.0123456789abcdef`: a public ID and a secret. Only a hash is
- * stored, so the log, a snapshot or a backup does not allow joining.
+ * stored, so someone who reads the log, a snapshot or a backup cannot use it to join.
  *
- * A prefix limits what the token is good for. With a role, such as `voter-`, it can only join in
- * that role. With `local-`, it can only list the API servers. The hash covers the prefix, and
- * versions that predate a prefix reject the token.
+ * A prefix limits what the token is good for. If the prefix is a role, such as `voter-`, a host can
+ * join only in that role. With `local-`, the token can only list the API servers. The limit cannot
+ * be evaded: the hash covers the prefix, so it cannot be cut off, and a version that does not know
+ * a prefix rejects the token.
  */
 import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
@@ -48,7 +49,8 @@ export function tokenRole(tokenOrId: string): JoinRole | null {
 }
 
 function randomLetters(crypto: Crypto, count: number): string {
-  // A byte above the largest multiple of 36 would favour the first letters.
+  // Bytes from the largest multiple of 36 upwards are discarded. Taking them modulo 36 would make
+  // the alphabet's first letters more likely than the rest.
   const usable = 256 - (256 % alphabet.length);
   let letters = '';
   while (letters.length < count) {
@@ -130,8 +132,8 @@ export function checkToken(
 }
 
 /**
- * The stored token that matches `presented`. A wrong secret and an unknown ID get the same error,
- * in the same time.
+ * The stored token that matches `presented`. A wrong secret and an unknown ID get the same error
+ * after the same time, so that a caller cannot tell which IDs exist.
  *
  * @throws OperatingError token-malformed, token-unknown, token-revoked, token-expired,
  *   token-used-up

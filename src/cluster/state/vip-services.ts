@@ -1,6 +1,7 @@
 /**
- * Services on a control-plane VIP. They are recorded apart from the allocations, so that no grant
- * is ever issued for the address: only the lease decides who holds it. Since format 10.
+ * Services that share a control-plane VIP. They are not recorded among the allocations of Service
+ * VIPs, because the leader would then assign the address to a member and issue a grant for it. Only
+ * the lease may decide who holds this address. Since format 10.
  */
 import type { Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
@@ -21,7 +22,10 @@ export function hasVipServices({ vips }: Spec): boolean {
   return vips.some(({ services }) => services !== undefined);
 }
 
-/** The control-plane VIPs that Services use. The controller's record may be behind the spec. */
+/**
+ * The control-plane VIPs that Services use. The controller records them, but its record may lag
+ * behind the spec, so a VIP counts only if the spec still lists Services for it.
+ */
 export function vipsWithServices({ spec, services }: State): readonly Allocation[] {
   const { vips = [] } = services?.findings?.vipServices ?? {};
   return vips.filter(({ address }) => findVip(spec.vips, address)?.services !== undefined);

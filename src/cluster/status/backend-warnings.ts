@@ -16,7 +16,10 @@ import { endpointOf } from './words.ts';
  */
 const EXPIRY_WARNING_MS = 30 * 24 * 3600 * 1000;
 
-/** The frontends whose backends should be ready by now. */
+/**
+ * The frontends whose backends should be ready by now. Until a new cluster has had its first
+ * healthy API server, that excludes the frontends whose backends start with Kubernetes.
+ */
 function judged({ frontends, awaitsFirstServer }: LocalFacts): readonly LocalFrontend[] {
   return frontends.filter((it) => !(awaitsFirstServer === true && startsWithKubernetes(it)));
 }
@@ -88,8 +91,8 @@ function remedyFor(backend: LocalBackend): string {
 }
 
 /**
- * Reports the health checks that this host cannot run. If it became the holder, it would send
- * clients to every backend that accepts a TCP connection.
+ * Reports the health checks that this host cannot run. If this host became the holder, it would
+ * send clients to every backend that accepts a TCP connection, whether healthy or not.
  */
 export function healthCheckFaults(local: LocalFacts): Detection[] {
   return judged(local).flatMap((frontend) => {

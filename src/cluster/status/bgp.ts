@@ -69,9 +69,9 @@ export function bgpFaults(sessions: readonly BgpSession[] = []): Detection[] {
 }
 
 /**
- * Adds the other members' sessions.
+ * Adds the other members' BGP sessions to this host's status.
  *
- * @param others by member id; null for a member that did not reply.
+ * @param others their statuses by member ID; null for a member that did not reply.
  */
 export function withBgpSessionsOf(
   here: StatusDocument,

@@ -1,11 +1,12 @@
 /**
- * While the Kubernetes CA is rotated, a restarted API server has a certificate from the new CA, and
- * its health check counts it as down until the check trusts both CAs. Pure.
+ * Suggests a remedy for health checks that fail during a rotation of the Kubernetes CA. A restarted
+ * API server then has a certificate from the new CA, and counts as down until the health check
+ * trusts both the old CA and the new one. Pure.
  */
 
 /**
- * The reason that a health check gives if it has no CA to verify against, and so compares the
- * servers' certificates with each other.
+ * A health check that has no CA to verify against compares the servers' certificates with each
+ * other. This is the reason that it gives for a server whose certificate differs.
  */
 const differsFromPeers = /its certificate is from another CA/;
 /** OpenSSL's reasons, from a check that verifies certificates. */

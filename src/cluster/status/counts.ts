@@ -1,6 +1,7 @@
 /**
- * Merges the members' connection counts. With the relay, each member counts only the connections
- * that it delivers itself. The counts are fetched only for a status request. Pure.
+ * Merges the members' connection counts. With the data path `relay`, each member counts only the
+ * connections to its own backend, so no member has the total. The counts are fetched only when
+ * someone asks for the status. Pure.
  */
 
 import { abridged } from '../../base/words.ts';
@@ -97,7 +98,10 @@ export function countedAs(
   );
 }
 
-/** The leader's view of the Services, with the fields that describe this host. */
+/**
+ * The `services` part of the leader's status, in which the fields that describe a single host are
+ * replaced with those of this host.
+ */
 export function leaderServices(
   here: StatusDocument,
   { services }: StatusDocument,

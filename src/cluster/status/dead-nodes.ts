@@ -51,13 +51,14 @@ export function deadNodeRisk(
 ): DeadNodeRisk {
   const cause = deadNodeCause(node, avoidance);
   if (avoidance?.problem === '') {
-    // The controller does not update the replicated finding while it cannot reach the Kubernetes
-    // API, so this host's own alarm about the node is preferred.
+    // Prefer this host's own alarm about the node to the replicated finding. The finding may be
+    // outdated, because the controller does not update it while it cannot reach the Kubernetes API.
     const own = alarms.find(({ code, subject }) => code === 'node-unreachable' && subject === node);
     return { node, cause: own?.message ?? cause, ...(own?.remedy && { remedy: own.remedy }) };
   }
   if (marksDeadPods) return { node, cause };
-  // A controller before 0.7.0 does not report how it was installed.
+  // The remedy depends on whether the Helm chart was used. A controller before 0.7.0 does not
+  // report that, so fall back to whether this agent runs in a pod of the chart.
   const isChart = avoidance?.isChart ?? isChartPod ?? false;
   return { node, cause, remedy: marksRemedy(node, false, isChart) };
 }

@@ -1,6 +1,7 @@
 /**
- * The document that `status -o json` prints. Scripts depend on it: fields are added, never renamed;
- * what this node cannot know is null, never false. Times are RFC 3339 in UTC.
+ * The document that `status -o json` prints. Scripts depend on it, so fields may be added, but
+ * never renamed. A value that this node cannot know is null, and never false. Times are RFC 3339 in
+ * UTC.
  */
 
 import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
@@ -21,7 +22,8 @@ export interface StatusDocument extends LanStatus {
   };
   readonly verdict: 'healthy' | 'degraded' | 'down' | 'unknown';
   /**
-   * `first-api-server` until an API server has been healthy, then null. Absent from older members.
+   * `first-api-server` while a new cluster has never had a healthy API server, and null from then
+   * on. Older members omit the field.
    */
   readonly waitingFor?: 'first-api-server' | null;
   /** What is wrong; the verdict and the warnings follow from it. Absent from older members. */
@@ -29,8 +31,9 @@ export interface StatusDocument extends LanStatus {
   /** The findings as text, with their remedies. */
   readonly warnings: readonly string[];
   /**
-   * The faults that concern the clients of all members, as text. Older members, which do not read
-   * `findings`, repeat these in their own status. Absent if there are none.
+   * The faults that this member has found and that concern the clients of all members, as text. The
+   * field exists for older members, which do not read `findings`, and copy these lines into their
+   * own status. Absent if there are none.
    */
   readonly sharedFaults?: readonly string[];
   readonly cluster: {
@@ -110,7 +113,7 @@ export interface VipStatus extends Announcement {
   readonly interface: string | null;
   /** Which source decided the interface: `config`, `spec`, `subnet` or `uplink`. */
   readonly interfaceFrom: string | null;
-  /** In ECMP mode the leader, which is one of the holders. */
+  /** The holder's name. With ECMP, several members hold the VIP, and this names the leader. */
   readonly holder: string | null;
   readonly heldHere: boolean;
   readonly since: string | null;
@@ -132,8 +135,8 @@ export interface UnansweredStatus {
   /** The start of the observation, at most a month ago. */
   readonly since: string;
   /**
-   * Outages before this time may be missing, because none of the agents that replied was running
-   * before it.
+   * Outages before this time may be missing. The record is merged from the agents that replied to
+   * the status request, and all of them were started at this time or later.
    */
   readonly incompleteBefore?: string;
   /** The latest outages, newest first. */
@@ -177,8 +180,8 @@ export interface FrontendStatus {
     /** When the certificate of this API server expires. */
     readonly certExpires?: string;
     /**
-     * This API server fails its etcd check but does not count as down yet. New connections already
-     * go to the other backends.
+     * This API server fails its etcd check. It does not count as down yet, but as a precaution new
+     * connections already go to the other backends.
      */
     readonly bypassed?: boolean;
     /** A backup that gets no new connections now. */
@@ -237,7 +240,7 @@ export interface ServicesStatus {
     readonly remedy?: string;
   }[];
   /**
-   * Services that cannot get their first address. This, `lost` and `refused` are absent if empty.
+   * Services that cannot get their first address. This field and the next two are absent if empty.
    */
   readonly pending?: FindingList;
   /** Services that had an address, and cannot get one now. */
@@ -254,7 +257,7 @@ export interface ServicesStatus {
     /** A DHCP pool, whose `size` is the limit of leases. */
     readonly dhcp?: true;
     readonly allocated: number;
-    /** Its AddressPool is gone, and it only serves the addresses in use. */
+    /** The pool's AddressPool resource was deleted. The pool remains for the addresses in use. */
     readonly deleted?: true;
     /**
      * The pool's `shared` and `onQuorumLoss`, each absent if the spec does not set it. An absent
@@ -273,7 +276,10 @@ export interface ServicesStatus {
   readonly impaired?: readonly {
     readonly name: string;
     readonly reason: string;
-    /** The member's service proxy rules still forward traffic, but may become outdated. */
+    /**
+     * The rules that the member's service proxy has written are still in the kernel and forward
+     * traffic, but they may no longer be updated.
+     */
     readonly hasRules?: true;
   }[];
   /** This host's service proxy; absent unless the host is a node of a connected cluster. */
@@ -310,8 +316,8 @@ export interface ReversePathProblem {
 export interface ReturnPathProblem extends ReversePathProblem {
   readonly family: 4 | 6;
   /**
-   * True if the pool has a gateway, which does not work. Without a gateway, the problem is not a
-   * certain fault, because all clients may be on the pool's link.
+   * True if the pool has a gateway, and that gateway does not work. False if the pool has no
+   * gateway: all clients may then be on the pool's own link, in which case none is affected.
    */
   readonly isFault: boolean;
 }
@@ -327,8 +333,8 @@ export interface ServiceVipStatus {
   /** The nodes over which it is spread, if it is. */
   readonly spread?: readonly SpreadNodeStatus[];
   /**
-   * `unknown` means that this host cannot tell which member holds the VIP, such as without a
-   * quorum.
+   * `unknown` means that this host cannot tell which member holds the VIP, for example because
+   * there is no quorum.
    */
   readonly state:
     | 'held'
@@ -343,8 +349,8 @@ export interface ServiceVipStatus {
   /** Why it has no holder or is not forwarded; empty otherwise. */
   readonly reason: string;
   /**
-   * The name of the VIP's internal state on the member that it is assigned to. Only that member
-   * reports it.
+   * The internal state that the agent of the VIP's assigned member has for the VIP. It
+   * appears only in that member's own status.
    */
   readonly holderState?: string;
 }

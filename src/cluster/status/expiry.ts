@@ -13,15 +13,17 @@ const DAY_MS = 86_400_000;
 export const YEAR_AHEAD_MS = 365 * DAY_MS;
 /**
  * How early to warn about members' certificates and the speakers' token, which last a year. A
- * certificate is renewed after two thirds of that, so one that is this close to its end has failed
- * to renew.
+ * certificate is normally renewed after eight months, so if only a month is left, its renewal has
+ * failed.
  */
 const MONTH_AHEAD_MS = 30 * DAY_MS;
 const MAX_TOKENS = 3;
 
 /**
- * @param caEndsWallMs when the cluster's CA expires. No certificate lasts longer, so a certificate
- *   that ends with the CA gets no warning of its own: renewing it would gain nothing.
+ * Warns of the certificates and tokens that expire soon.
+ *
+ * @param caEndsWallMs when the cluster's CA expires. No certificate can outlast the CA, so renewing
+ *   a certificate that ends with the CA would gain nothing, and it gets no warning of its own.
  */
 export function expiryAdvice(
   { members, tokens }: ClusterState,

@@ -22,7 +22,10 @@ export interface LocalVip {
   readonly reason: string;
   /** Why this host could not hold it now. */
   readonly problem?: string;
-  /** This host's last probe while another host holds the VIP; null if there is none. */
+  /**
+   * The result of this host's last attempt to reach the VIP while another host holds it; null if
+   * there is none.
+   */
   readonly observed: OwnObservation | null;
   readonly unanswered?: UnansweredStatus | null;
 }
@@ -78,8 +81,8 @@ export interface LocalFacts {
   /** Whether this host could hold the VIPs, which needs their interfaces to be up. */
   readonly eligibility: Eligibility;
   /**
-   * The eligibility that this host reports to the leader, which also says whether it is about to
-   * stop.
+   * The eligibility that this host reports to the leader. Unlike `eligibility`, it also says
+   * whether the agent is about to stop.
    */
   readonly reportedEligibility?: Eligibility | undefined;
   /** The kinds of active kernel fences. */
@@ -95,7 +98,9 @@ export interface LocalFacts {
     readonly problems: ServicesStatus['problems'];
     /** Whether this host's last grant is still valid. */
     readonly isGranted?: boolean;
-    /** Without a quorum, the host that answered this host's last probe for a VIP. */
+    /**
+     * The MAC that answered when this host last probed for the VIP, which it does without a quorum.
+     */
     readonly answeringMac?: (address: string) => string | null;
     readonly stateOf?: (address: string) => string | undefined;
     /** Whether a member does not answer on the link of a spread VIP. */
@@ -108,7 +113,10 @@ export interface LocalFacts {
   readonly bgpSessions?: readonly BgpSessionStatus[];
   /** This host's contact with each peer, as the Raft transport knows it. */
   readonly contacts: ReadonlyMap<NodeId, PeerContact>;
-  /** No API server has been healthy since the cluster was created, so none counts as down. */
+  /**
+   * No API server has been healthy since the cluster was created. Kubernetes is presumably not
+   * installed yet, so the API servers are not reported as down.
+   */
   readonly awaitsFirstServer?: boolean;
   /** The Kubernetes distribution that this host was set up for. */
   readonly distribution?: string | undefined;

@@ -1,6 +1,6 @@
 /**
- * The members' reports of whether they reach the VIPs, which the holder cannot test itself. The
- * leader keeps them in memory for `status`.
+ * The holder cannot test whether its VIPs are reachable from the network, so the other members try
+ * to reach them and report to the leader. The leader keeps these reports in memory for `status`.
  */
 import { printable } from '../../base/words.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
@@ -32,11 +32,14 @@ export interface Observed extends Observation {
   readonly atWallMs: number;
 }
 
-/** Members probe every ten seconds, so older reports are stale. */
+/**
+ * How long a report counts. Members probe every ten seconds, so a report of this age should have
+ * been replaced already.
+ */
 const FRESH_MS = 30_000;
 /**
- * The most members whose report is kept, which is more than a cluster can have apart from its
- * speakers. Only each member's latest report is kept.
+ * The most members whose latest report is kept. A cluster has far fewer members than this, not
+ * counting speakers.
  */
 const MAX_REPORTERS = 64;
 const bounded = (text: string): string => printable(text, 200);

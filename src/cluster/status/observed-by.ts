@@ -42,7 +42,10 @@ export function currentObservations({ view, local, observed }: StatusFacts): rea
   return current.map((each) => beforeServers(each, local));
 }
 
-/** Until the first backend is up, a refused connection counts as having reached the VIP. */
+/**
+ * Until a new cluster has its first healthy API server, connections to the VIP are expected to be
+ * refused. A refusal then counts as success, because it shows that the VIP was reached.
+ */
 function beforeServers<T extends Observation>(seen: T, { awaitsFirstServer }: LocalFacts): T {
   const isAnswer = awaitsFirstServer === true && hasCode(seen, 'connection-refused');
   return isAnswer ? { ...seen, reached: true, reason: '' } : seen;

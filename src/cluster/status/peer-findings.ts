@@ -6,8 +6,9 @@ import { dataPathFaults } from './counts.ts';
 import type { StatusDocument } from './document.ts';
 
 /**
- * The findings in a member's status. An older agent sends only warnings as text, of which the first
- * explains its verdict. So the first gets the verdict's severity, and the rest count as advice.
+ * The findings in a member's status. An older agent sends no findings, only warnings as text, so
+ * those are converted. Its first warning is the one that explains its verdict, and gets the
+ * verdict's severity. Its other warnings count as advice.
  */
 export function findingsIn({
   findings,
@@ -26,7 +27,8 @@ export function findingsIn({
 export function withFindings(here: StatusDocument, more: readonly Finding[]): StatusDocument {
   if (more.length === 0) return here;
   // A member whose log has diverged from the leader's may also look unreachable to this follower.
-  // Drop that finding, because its remedy would be the wrong one.
+  // The finding `member-unreachable` is dropped for such a member, because its remedy would
+  // mislead.
   const diverged = more.filter(({ code }) => code === 'log-rolled-back').map((it) => it.subject);
   const own = findingsIn(here).filter(
     ({ code, subject }) => code !== 'member-unreachable' || !diverged.includes(subject),
@@ -35,9 +37,10 @@ export function withFindings(here: StatusDocument, more: readonly Finding[]): St
 }
 
 /**
- * The findings that one member sees, but that concern the clients of all. The leader's status also
- * repeats what the other members last sent to it. That copy is used only for members that did not
- * reply themselves.
+ * The findings that one member has made, but that concern the clients of all members. A member's
+ * findings can arrive twice: in its own reply, and in the leader's reply, which repeats what the
+ * member last sent to the leader. The leader's copy may be older, so it is used only for members
+ * that did not reply themselves.
  *
  * @param voters the statuses of the voters that replied
  */
@@ -51,7 +54,10 @@ export function sharedFindings(here: StatusDocument, voters: readonly StatusDocu
   );
 }
 
-/** The faults in a member's data paths, BGP sessions and hooks, which every version lists. */
+/**
+ * The faults in a member's data paths, BGP sessions and hooks. They are derived from fields that
+ * even an older member's status has, and not from its `findings`.
+ */
 export function listedFaults({ self, frontends, bgp, hooks }: StatusDocument): Finding[] {
   const detections = [...dataPathFaults(self, frontends), ...bgpFaults(bgp?.sessions)];
   return [

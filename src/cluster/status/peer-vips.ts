@@ -14,8 +14,9 @@ type Outage = UnansweredStatus['newest'][number];
 /** How many outages a status lists. */
 export const LISTED_OUTAGES = 5;
 /**
- * A missed outage shorter than this is ignored, because members time the same outage differently,
- * and their clocks differ.
+ * Another member's record of an outage counts only if it exceeds this host's record by this much.
+ * Smaller differences are normal, because members time an outage differently and their clocks
+ * differ.
  */
 const TOLERANCE_MS: Millis = 500;
 const DAY_MS: Millis = 86_400_000;
@@ -51,7 +52,8 @@ export function withPeerVips(
       ? { ...own, unanswered: withMissedOutages(own.unanswered, records, wallNowMs) }
       : own;
     const theirs = leader?.vips.get(address);
-    // The other members announce an ECMP VIP without the leader.
+    // An ECMP VIP is exempt from this fault, because the other members announce it even if the
+    // leader does not.
     if (holder === null || own.ecmp || theirs?.holder !== null) return vip;
     const message = `${holder} is the leader but does not hold ${address}: ${theirs.reason}`;
     faults.push(findingOf({ code: 'vip-not-held', subject: address, message }, { name: holder }));
@@ -87,8 +89,8 @@ function withMissedOutages(
       reason: `${outage.reason} (recorded by ${name})`,
     })),
   ];
-  // A member has missed nothing if its agent has never restarted. If it has also been observing
-  // since before this agent started, no outage is missing.
+  // The merged record is complete if some other member has observed without a gap, because its
+  // agent never restarted, and began to do so before this host's agent started.
   const isCovered = peers.some(
     ({ record }) => record.incompleteBefore === undefined && record.since < startedAt,
   );
@@ -109,7 +111,8 @@ function withMissedOutages(
 /** The part of another member's outage before `startedAt` that is not in this host's record. */
 function missedMs(outage: Outage, own: UnansweredStatus, startedAt: string): Millis {
   const [from, to] = spanOf(outage);
-  // This host may have counted an outage that it no longer lists.
+  // This host lists only its latest outages, but its totals include older ones. An outage from
+  // before the list may thus be counted already, and is not added.
   const oldestListed = own.newest[LISTED_OUTAGES - 1];
   const listedFrom = oldestListed === undefined ? own.since : oldestListed.at;
   if (to < Date.parse(listedFrom) || from >= Date.parse(startedAt)) return 0;

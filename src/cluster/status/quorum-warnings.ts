@@ -72,8 +72,8 @@ export function unreachableMembers(members: readonly MemberStatus[]): Detection[
 }
 
 /**
- * Reports unreachable speakers as advice, and not as a fault: workers come and go, and their
- * Service VIPs move.
+ * Reports unreachable speakers as advice, and not as a fault. It is normal for workers to come and
+ * go, and their Service VIPs move to other members.
  */
 export function speakerAdvice(members: readonly MemberStatus[]): Detection[] {
   const down = members.filter((member) => isSpeaker(member) && member.reachable === false);
@@ -83,8 +83,8 @@ export function speakerAdvice(members: readonly MemberStatus[]): Detection[] {
 }
 
 /**
- * Advice about too few voters, or an even number of them. Few voters can be a valid choice, as with
- * the Helm chart, and then only `doctor` mentions them.
+ * Advice about too few voters, or an even number of them. Where few voters can be a deliberate
+ * choice, as with the Helm chart, `status` gives no such advice and leaves it to `doctor`.
  *
  * @param isKept whether the VIPs stay up without a quorum
  */

@@ -47,8 +47,8 @@ export function impairmentReason({ fault }: ImpairedMember, unserved: readonly s
 }
 
 /**
- * Whether the member lacks a service proxy only because no member is a Kubernetes Node. That is
- * then the cause to report, and not the missing proxy.
+ * Whether the member's missing service proxy is explained by the fact that no member runs on a
+ * Kubernetes Node. `status` then reports that fact, and not the missing proxy.
  */
 export function isNoNode({ services }: ClusterState, { fault }: ImpairedMember): boolean {
   return services?.findings?.noMemberIsNode === true && fault === 'proxy-not-synced';
@@ -93,15 +93,16 @@ function contextOf(facts: Facts): Context {
 }
 
 /**
- * Returns a function that gives a VIP's state and holder. What this host holds itself is certain.
- * For any other VIP it relies on the leader's assignment, unless its copy of that may be outdated.
+ * Returns a function that gives a VIP's state and holder. This host knows for certain which VIPs it
+ * holds itself. For any other VIP it relies on the leader's assignment in the replicated state,
+ * unless this host's copy of that state may be outdated.
  */
 export function holdings(facts: Facts): (vip: Allocation) => Holding {
   const context = contextOf(facts);
   const { view, local, services, pools, heldBy } = context;
   const held = new Set(local.serviceVips?.held);
   const unattended = unattendedHoldings(context);
-  // A follower that cannot write applies no new assignments.
+  // A follower that cannot write its log applies no new assignments, so its copy may be outdated.
   const isOutdated = view.leader !== view.selfId && local.eligibility?.code === 'disk-unwritable';
   const assigning = assignOnlyPools(view.state.spec);
   return (vip) => {
@@ -168,8 +169,8 @@ function withoutQuorum(
   const mayBeKept =
     pools.get(vip.pool)?.onQuorumLoss === 'keep' &&
     members.some(({ id }) => id !== view.selfId && isEligible(id, vip));
-  // While this host's own grant is valid, the owner's may be too, because they end at about the
-  // same time.
+  // All members' grants end at about the same time after the quorum is lost. So while this host's
+  // own grant is valid, the member to which the VIP is assigned may still have a valid one too.
   const assignment = services.assignments.get(vip.address);
   const mayBeGranted =
     local.serviceVips?.isGranted === true &&
@@ -179,7 +180,10 @@ function withoutQuorum(
   return { state: 'unknown', holder: null, reason: 'no quorum, so this host cannot tell' };
 }
 
-/** This host cannot write its log, so it misses new assignments, and can only point out risks. */
+/**
+ * The state of a VIP while this host cannot write its log. It then misses new assignments, so it
+ * names no holder, and only points out the risks that its old state shows.
+ */
 function withOutdatedState({ view, services, names, heldBy }: Context, vip: Allocation): Holding {
   const reason = 'this host cannot write its log';
   const unknown = { state: 'unknown', holder: null, reason } as const;
@@ -272,8 +276,9 @@ function forwardingOf(
   const impaired = (services.forwarding?.impaired ?? [])
     .filter(({ id }) => names.has(id))
     .map((it) => ({ ...it, ecmp: new Set(ecmpVipsOf(it.id, state)) }));
-  // The controller may have found no Node with a member's name or address. But if a service proxy
-  // has answered on a member, that member is a Node all the same.
+  // The controller reports that no member is a Node if no Node has a member's name or address. That
+  // report is disregarded once a service proxy has answered on some member, because that shows the
+  // member to be a Node after all.
   const hasNoNode = services.findings?.noMemberIsNode === true && !hasSeenProxy(state);
   return (owner, vip) => {
     const { address } = vip;
@@ -294,8 +299,9 @@ function forwardingOf(
     if (culprit !== undefined) return dropped(culprit.id, impairmentReason(culprit, [address]));
     const failure = probeFailureOf(services, owner, vip);
     if (failure !== undefined) return dropped(owner, probeReason(failure));
-    // A VIP that answers no probe is blamed on its holder only while no member is known to be a
-    // Node. On a Node, a NetworkPolicy could explain the silence.
+    // If a VIP answers no probe and no member is known to be a Node, the likely cause is that its
+    // holder is not a Node. That conclusion is not drawn once Nodes are known, because a
+    // NetworkPolicy could then explain the silence.
     if (hasNoNode || (services.nodeIds.length === 0 && silent.has(address))) return noNode(owner);
     const doubtful = suspects.find((it) => hasRules(it) && !it.isRecent);
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };
@@ -311,7 +317,10 @@ function speakerRemedy({ isChartPod }: Facts['local'], nodes: string): string {
     : `join ${nodes} with \`--role speaker\`, or run \`holdfast kubernetes add-speakers\``;
 }
 
-/** By name, the pools whose addresses another tool announces. */
+/**
+ * The names of the pools for which Holdfast only assigns addresses to Services, while another tool
+ * announces them.
+ */
 export function assignOnlyPools({ pools = [] }: Spec): ReadonlySet<string> {
   return new Set(pools.filter((pool) => pool.interface === nowhere).map(({ name }) => name));
 }

@@ -1,4 +1,7 @@
-/** Validates the parts of a speaker's status that a member adds to its own, and drops the rest. */
+/**
+ * A member merges parts of a speaker's status into its own. Speakers are trusted less than other
+ * members, so this file validates those parts, and drops the rest of the reply.
+ */
 import * as z from 'zod';
 import { printable } from '../../base/words.ts';
 import { MAX_ALLOCATIONS } from '../state/services.ts';
@@ -34,7 +37,9 @@ function replySchema() {
 
 let schema: ReturnType<typeof replySchema> | undefined;
 
-/** Null for an invalid reply, which then counts as none. */
+/**
+ * The validated parts of the reply. An invalid reply gives null, as if the speaker had not replied.
+ */
 export function boundedReply(member: string, reply: unknown): StatusDocument | null {
   schema ??= replySchema();
   const { data } = schema.safeParse(reply);

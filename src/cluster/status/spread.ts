@@ -68,7 +68,9 @@ export function withSpreadCounts(
   return { ...here, services: { ...here.services, vips } };
 }
 
-/** The leader's view with this host's counts. */
+/**
+ * The leader's status of the Services, with this host's connection counts in place of the leader's.
+ */
 export function withOwnSpread(
   leader: ServicesStatus,
   here: ServicesStatus | undefined,

@@ -163,8 +163,9 @@ function countFailuresLeft(facts: StatusFacts, members: readonly MemberStatus[])
   if (!facts.view.quorum || voters.some((voter) => voter.reachable === null)) return null;
   const { view, raft, local } = facts;
   const own = local.reportedEligibility ?? local.eligibility;
-  // A follower gets no acks, so it presumes that each connected voter is well. `holdfast status`
-  // later replaces the follower's result with the leader's.
+  // A follower gets no heartbeat acks, which carry the voters' eligibility. So it presumes that
+  // each connected voter could hold the VIP. `holdfast status` later replaces this estimate with
+  // the leader's result.
   const byConnection = (id: string): VoterReport => {
     if (id === view.selfId) return own;
     return voters.some((voter) => voter.id === id && voter.reachable) ? presumedWell : null;
@@ -190,7 +191,8 @@ function vipStatuses(facts: StatusFacts): VipStatus[] {
       ...announcementOf(vip),
       interface: here?.interface ?? specified,
       interfaceFrom: here?.interfaceFrom ?? (specified === null ? null : 'spec'),
-      // A follower infers the holder: only a leader with a quorum may hold the VIP.
+      // The leader knows whether it holds the VIP. A follower cannot see that, and presumes that
+      // the leader does as long as there is a quorum.
       holder: specified !== nowhere && (isLeader ? heldHere : view.quorum) ? leader : null,
       heldHere,
       since: vipSince(isLeader ? (here?.sinceWallMs ?? null) : null, facts),
@@ -246,8 +248,8 @@ function frontendStatus(
 }
 
 /**
- * A change of leader is listed once for each VIP, but for at most this many. That loses nothing,
- * because all control-plane VIPs move together.
+ * Each change of leader is listed once per VIP, for at most this many VIPs. The entries for further
+ * VIPs would say the same, because all control-plane VIPs move together.
  */
 const VIPS_PER_TRANSITION = 32;
 

@@ -6,7 +6,10 @@ import type { ClusterView } from '../view.ts';
 
 export const MAX_TRANSITIONS = 32;
 
-/** A loss of the leader and an election within this time are one transition. */
+/**
+ * If a new leader is elected within this time after the old one was lost, the loss and the election
+ * are recorded as one transition.
+ */
 const ELECTION_MS = 2_000;
 
 export interface Transition {

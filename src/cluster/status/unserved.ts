@@ -30,7 +30,7 @@ export function unservedVips({ view, local, problems, reports }: UnservedFacts):
   const { state, selfId, term } = view;
   const { allocations, assignments } = state.services ?? noServices;
   // Count this host as the holder of every VIP that is assigned to it, even before it has claimed
-  // the VIP. The other members are judged in the same way.
+  // the VIP. That treats it like the other members, of which only the assignments are known here.
   const held = [...assignments].flatMap(([address, { owner }]) =>
     owner === selfId ? address : [],
   );

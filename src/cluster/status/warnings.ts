@@ -37,8 +37,9 @@ import { olderSpeakers } from './speaker-versions.ts';
 const PERSISTENT_REFUSALS = 3;
 
 /**
- * Guards are a host's safety mechanisms. If one of these is missing, only `doctor` reports it,
- * because the VIP and its clients are protected without them.
+ * Guards are a host's safety mechanisms. A missing guard is normally a finding in `status`. The
+ * guards listed here are the exception, and only `doctor` reports them, because the VIP and its
+ * clients are protected without them.
  */
 const advisoryGuards: ReadonlySet<string> = new Set([
   'arp-announce',
@@ -56,7 +57,8 @@ export function assess(
   const { view, local, reports } = facts;
   const isLeader = view.quorum && view.leader === view.selfId;
   const own = withoutState(facts) ?? detect(facts, members, failuresLeft, services);
-  // The report of a member that has since died is out of date.
+  // The leader repeats the findings that other members have sent it. It leaves out those of
+  // unreachable members, which may be out of date.
   const reporters = members.filter(
     ({ id, reachable }) => isLeader && id !== view.selfId && reachable,
   );
@@ -107,8 +109,9 @@ function detect(
   const { view, local } = facts;
   const areServicesDown = areOnlyServicesDown(view.state, services);
   const isKept = outlivesQuorum(view.state.spec.vips, members, services);
-  // A member whose log has diverged from the leader's is running, but its replies do not count, so
-  // it looks unreachable. It has a finding of its own.
+  // A member whose log has diverged from the leader's is running, but looks unreachable because its
+  // replies do not count. It has the finding `log-rolled-back`, so it is not also reported as
+  // unreachable.
   const undiverged = members.filter(
     ({ name }) => !local.alarms.some((it) => it.code === 'log-rolled-back' && it.subject === name),
   );
@@ -168,7 +171,7 @@ function ownFaults(facts: StatusFacts): Detection[] {
     .filter((vip) => !vip.heldHere)
     .map(({ address, reason }) => ({
       code: 'vip-not-held',
-      // The other members announce an ECMP VIP without the leader.
+      // For an ECMP VIP this is only a degradation, because the other members still announce it.
       ...(findVip(view.state.spec.vips, address)?.ecmp && { severity: 'degraded' }),
       subject: address,
       message: `${local.name} is the leader but does not hold ${address}: ${reason}`,
@@ -194,7 +197,10 @@ function unreachable(from: string, { address, reason }: Observation): Detection 
   return { code: 'vip-unreachable', subject: `${address} from ${from}`, message };
 }
 
-/** The leader's lease does not show that clients reach its VIPs, but this host's probes do. */
+/**
+ * Reports the VIPs that this host has tried and failed to reach. The leader may have a valid lease
+ * although no client reaches its VIPs, and only such a probe shows that.
+ */
 function failedProbes(facts: StatusFacts): Detection[] {
   return ownObservations(facts)
     .filter((each) => !each.reached)
@@ -204,7 +210,10 @@ function failedProbes(facts: StatusFacts): Detection[] {
     .map((each) => unreachable(facts.local.name, each));
 }
 
-/** Faults that only other hosts see: port security, ARP suppression, a wrong VLAN, a firewall. */
+/**
+ * Reports the VIPs that other members cannot reach. The holder cannot see the causes itself, such
+ * as port security, ARP suppression, a wrong VLAN or a firewall.
+ */
 function unreachedVips(facts: StatusFacts): Detection[] {
   const { state } = facts.view;
   return currentObservations(facts)

@@ -39,8 +39,8 @@ export function noVipPhrase({ verdict, services }: StatusDocument): string {
 }
 
 /**
- * The VIPs of which every known probe failed. Empty while the verdict is healthy, because the
- * failures are then too new to count as a fault.
+ * The VIPs that every member with a known result has failed to reach. The list is empty while the
+ * verdict is healthy, because any failed probes are then too recent to count as a fault.
  */
 export function unreachableVips({ verdict, vips }: StatusDocument): readonly VipStatus[] {
   if (verdict === 'healthy') return [];
