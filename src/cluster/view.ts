@@ -40,8 +40,9 @@ export interface ViewInputs {
   readonly lease: LeaseView;
   readonly machine: StateMachine;
   /**
-   * The state of `machine`, except after this node has been told of its removal, and while a
-   * speaker fetches the log again after discarding its own.
+   * Normally this is the state of `machine`. A different state is passed in two cases: after a peer
+   * has told this node that it was removed, and while a speaker that has discarded its log fetches
+   * it again.
    */
   readonly state: ClusterState;
   readonly divergence: Divergence | undefined;

@@ -1,6 +1,7 @@
 /**
- * Two host-local files in the data directory that an agent needs to find its peers before there is
- * a leader: the last good DNS answers, and the addresses given to `member renumber`.
+ * Two files in a host's data directory that help its agent find its peers before there is a leader.
+ * One has the last good DNS answers. The other has the new addresses that the operator has given
+ * with `holdfast member renumber`.
  */
 
 import { readFileSync } from 'node:fs';
@@ -13,7 +14,10 @@ import { ipFamily } from '../base/ip.ts';
 import { DEFAULT_GRPC_PORT, parseEndpoint } from './endpoint.ts';
 import type { Paths } from './paths.ts';
 
-/** A member's new `host:port`. Applies only while the replicated state still has the old one. */
+/**
+ * Says that a member has moved from one `host:port` to another. It applies only while the
+ * replicated state still has the address `from`.
+ */
 export interface AddressOverride {
   readonly from: string;
   readonly to: string;

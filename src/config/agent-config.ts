@@ -59,8 +59,8 @@ export interface AgentConfig {
 
 export const apiVersion = 'holdfast/v1';
 /**
- * The default is longer than a crash-looping host stays up, so that such a host does not get the
- * VIP.
+ * How long a preferred host must be eligible before it gets the leadership, by default. A host that
+ * keeps crashing does not stay up this long, and so does not get the VIP.
  */
 export const DEFAULT_PREEMPT_DELAY_SECONDS = 30;
 const text = (rule: RegExp, words: string) => z.string().regex(rule, { error: `must be ${words}` });
@@ -216,7 +216,10 @@ function explain(issue: z.core.$ZodIssue): string[] {
   }
 }
 
-/** YAML reads `"5"` as a string, and a bare `5` or `true` as something else. */
+/**
+ * Advice to add or remove quotes, for a value of the wrong type. YAML reads `"5"` as a string, but
+ * a bare `5` as a number and a bare `true` as a boolean.
+ */
 function quotesHint({ expected, input }: z.core.$ZodIssueInvalidType): string {
   const isBare = typeof input === 'number' || typeof input === 'boolean';
   if (expected === 'string' && isBare) return ': write it in quotes';

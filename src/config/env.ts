@@ -45,7 +45,10 @@ export function readEnvironment(
   };
 }
 
-/** `sd_watchdog_enabled(3)`: microseconds, meant for the process that WATCHDOG_PID names. */
+/**
+ * The watchdog interval in ms. systemd gives it in microseconds, and it applies only to the process
+ * that WATCHDOG_PID names, if that is set (`sd_watchdog_enabled(3)`).
+ */
 function watchdog(variables: Variables, pid: number): number | null {
   const micros = Number(given(variables.WATCHDOG_USEC) ?? Number.NaN);
   const meant = given(variables.WATCHDOG_PID);

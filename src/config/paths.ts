@@ -32,8 +32,8 @@ export function firstServerMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
 }
 
 /**
- * A file that the operator creates to allow `holdfast bootstrap` to create a cluster once. By
- * default it is in /run.
+ * A file that the operator creates to permit `holdfast bootstrap` to create a new cluster. The
+ * permission is good for one use. By default the file is in /run.
  */
 export function createPermission({ socket }: Pick<Paths, 'socket'>): string {
   return join(dirname(socket), 'may-create');
@@ -48,14 +48,17 @@ export function vipSeenMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
 }
 
 /**
- * A file that shows that no agent has used a voter pod's data yet. It is written before the host
- * creates or joins a cluster, and removed when its agent starts.
+ * A file that marks the data directory of a voter's pod as never used by an agent. The file is
+ * written before the host creates or joins a cluster, and removed when its agent starts.
  */
 export function unusedMark({ dataDir }: Pick<Paths, 'dataDir'>): string {
   return join(dataDir, 'unused');
 }
 
-/** This host's migration record. Readable only by root, because it may contain a password. */
+/**
+ * The record of what `holdfast migrate` has done on this host. Only root can read it, because it
+ * may contain a password.
+ */
 export function migrationNote({ dataDir }: Pick<Paths, 'dataDir'>): string {
   return join(dataDir, 'migration.json');
 }
@@ -92,8 +95,8 @@ export interface LocalPaths {
 
 export function localPathsFor(dataDir: string | null): LocalPaths {
   if (dataDir === null) {
-    // Windows ignores file modes, so the token goes into the home directory, which other users
-    // cannot read.
+    // The settings contain a token. Windows ignores the file modes that would protect it, so
+    // outside Linux the files go into the home directory, which other users cannot read.
     if (process.platform !== 'linux') return localPathsFor(native.join(homedir(), '.holdfast'));
     return {
       settings: '/etc/holdfast/local.json',

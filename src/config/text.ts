@@ -18,7 +18,10 @@ function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16
 const invisible = /[\u200b-\u200d\u2060\ufeff]/g;
 /** Non-breaking and typographic spaces, from web pages and word processors. */
 const oddSpace = '\\u00a0\\u1680\\u2000-\\u200a\\u202f\\u205f\\u3000';
-/** Only spaces that act as separators. One inside a word, such as a file name, is kept. */
+/**
+ * Matches those unusual spaces only where they separate words or YAML tokens. A space inside a
+ * word, such as a file name, is not matched, and so stays as it is.
+ */
 const separatingSpaces = new RegExp(
   `(?<=^|[\\s:,{[-])[${oddSpace}]|[${oddSpace}](?=[\\s,}\\]]|$)`,
   'gm',

@@ -1,7 +1,8 @@
 /**
- * The one YAML reader, with bounded time and memory. The `yaml` library parses the syntax. The
- * values are built here, because the library's own conversion takes time that is quadratic in keys
- * and aliases, and exponential in merges.
+ * The program's only YAML reader, which uses bounded time and memory. The `yaml` library parses the
+ * syntax, but this file converts the result to JavaScript values. The library's own conversion is
+ * not used, because its time grows quadratically with the number of keys and aliases, and
+ * exponentially with merges (`<<`).
  */
 import { createReadStream } from 'node:fs';
 import {
@@ -33,7 +34,10 @@ const limits = {
   values: 500_000,
   errors: 1_000,
 } as const;
-/** A long string counts as several values, so that aliases cannot multiply it freely. */
+/**
+ * Towards the limit on values, a string counts as one value for each this many characters.
+ * Otherwise many aliases of one long string could expand to a huge result within the limit.
+ */
 const CHARS_PER_VALUE = 64;
 
 export interface Mistake {
@@ -41,8 +45,8 @@ export interface Mistake {
   readonly line: number | null;
   readonly text: string;
   /**
-   * The mistake is an exceeded limit. `text` then quotes nothing from the file, as it may for a
-   * syntax error.
+   * True if the input exceeds a limit. In that case `text` contains nothing from the file, whereas
+   * the text of a syntax error may quote it.
    */
   readonly isLimit?: boolean;
   /** The input has no document, or only comments. */
@@ -59,7 +63,10 @@ export interface YamlDocument {
   readonly lineOf: (path: readonly (string | number)[]) => number | null;
 }
 
-/** `kubectl` adds YAML 1.1's booleans (`no`, `on`) and octal numbers to the `core` schema. */
+/**
+ * How to read unquoted values. `core` is the schema of YAML 1.2. The dialect `kubectl` also accepts
+ * YAML 1.1's booleans (`no`, `on`) and octal numbers, as kubectl does.
+ */
 export type Dialect = 'core' | 'kubectl';
 
 interface Failure {
@@ -141,8 +148,8 @@ class Reader {
 
   read(text: string): ParsedYamlStream {
     const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'error' });
-    // Replace the library's error handler, which keeps an Error with a stack trace for every
-    // problem, however many there are.
+    // Replace the library's error handler. It keeps an Error with a stack trace for every problem,
+    // so a file with very many problems would use too much memory.
     Object.assign(composer, {
       onError: (at: ErrorSource, code: string, message: string, isWarning?: boolean): void => {
         const offset = typeof at === 'number' ? at : 'offset' in at ? at.offset : at[0];
@@ -324,11 +331,11 @@ function refuseTooManyTokens(text: string): void {
 }
 
 function limitExceededBy(stack: readonly CST.Token[]): string | null {
-  // The document and a scalar are on the stack as well.
+  // The parser's stack has two entries that are no level of nesting: the document and a scalar.
   if (stack.length > limits.depth + 2) return nestingLimit;
   const top = stack.at(-1);
   if (top === undefined || !('items' in top)) return null;
-  // The last item may be only a comment or a trailing comma.
+  // The last item is not counted, because it may be only a comment or a trailing comma.
   const count = top.items.length - 1;
   if (top.type === 'block-map' || (top.type === 'flow-collection' && top.start.source === '{'))
     return count > limits.keys ? `${limits.keys} keys in one mapping` : null;

@@ -1,8 +1,10 @@
 /**
- * Where this host reaches members and backends: the replicated addresses, after the overrides of
- * `member renumber` and after DNS. Every query is answered from memory.
+ * The IP addresses at which this host reaches members and backends. It starts from the addresses in
+ * the replicated state, applies the local overrides that `holdfast member renumber` has set, and
+ * resolves DNS names. Every query is answered from memory.
  *
- * A wrong address costs availability, never safety: peers are authenticated by their keys.
+ * A wrong address can make a peer unreachable, but cannot make this host trust a stranger, because
+ * peers are authenticated by their keys.
  */
 import type { Alarm } from '../base/alarm.ts';
 import type { Clock } from '../base/clock.ts';
@@ -51,7 +53,7 @@ export class AddressBook {
   #trackedState: ClusterView['state'] | null = null;
   #vips: { readonly of: unknown; readonly addresses: readonly string[] } | null = null;
   #localAddresses: readonly LinkAddress[] = [];
-  /** The advertised IP address, while no interface has it. */
+  /** Set to the IP address that this member advertises, while none of its interfaces has it. */
   #lostAddress: string | null = null;
 
   constructor(deps: AddressBookDeps) {
@@ -78,7 +80,8 @@ export class AddressBook {
     const vips = this.#vipAddresses();
     const ip = pickAddress(this.#dns.addresses(host), vips);
     if (ip === null || !isLoopback(ip) || host !== hostOf(this.#deps.advertise)) return ip;
-    // Debian's /etc/hosts maps a host's own name to 127.0.1.1, which is not what its peers see.
+    // Debian's /etc/hosts maps a host's own name to 127.0.1.1, while its peers resolve the name to
+    // a real address. So prefer an address that this host has in the subnet of a VIP.
     const inVipSubnet = this.#localAddresses
       .filter((own) => vips.some((vip) => inSubnet(vip, own.address, own.prefixLength)))
       .map(({ address }) => address);
@@ -103,7 +106,8 @@ export class AddressBook {
 
   /** Call with every new view of the cluster. */
   viewChanged({ state, quorum, selfId }: ClusterView): void {
-    // Without a leader, the state may be an old one that is still being replayed.
+    // Drop overrides only with a quorum. Without one, the state may be an old one that is still
+    // being replayed, and an override that is still needed could look obsolete.
     if (quorum) this.#dropObsoleteOverrides(state);
     const tracked = this.#trackedState;
     if (state.spec === tracked?.spec && state.members === tracked.members) return;

@@ -1,8 +1,9 @@
 /**
  * Resolves a set of names in the background and keeps the last good answer for each.
  *
- * getaddrinfo(3) honours /etc/hosts and nsswitch.conf, but blocks a thread of the libuv pool that
- * also writes the Raft log. So only one lookup runs at a time, however long the DNS server takes.
+ * It uses getaddrinfo(3), which honours /etc/hosts and nsswitch.conf. But each call blocks a thread
+ * of libuv's pool, and the same pool writes the Raft log. Only one lookup runs at a time, so that a
+ * slow DNS server cannot occupy all threads and hold up those writes.
  */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError, errorCode } from '../base/errors.ts';

@@ -9,8 +9,9 @@ import type { Member } from '../cluster/state/state.ts';
 export type IpOf = (host: string) => string | null;
 
 /**
- * Picks one of a name's sorted addresses, so that all members pick the same. A VIP is never picked:
- * as a peer it would move, and as a backend it would loop.
+ * Picks one of a name's addresses. They are sorted, so that all members pick the same one. A VIP is
+ * never picked: as a peer's address it would move to another host, and as a backend's address it
+ * would send traffic back to the load balancer.
  */
 export function pickAddress(addresses: readonly string[], vips: readonly string[]): string | null {
   const usable = addresses.filter((ip) => !vips.includes(ip) && !isUnroutable(ip));
@@ -60,7 +61,10 @@ export function frontendResolver(
   });
 }
 
-/** Workers get IP addresses, so that `holdfast local` serves clients without DNS. */
+/**
+ * Resolves the names in the list of API servers that is sent to workers. `holdfast local` on a
+ * worker can then reach the servers without needing DNS.
+ */
 export function resolveApiServers(all: ApiServers, ipOf: IpOf): ApiServers {
   const ports = all.ports.map((port) => ({ ...port, servers: resolveEach(port.servers, ipOf) }));
   return { ...all, ports };

@@ -1,4 +1,7 @@
-/** Reports VIPs whose DNS name now sends clients elsewhere. A DNS outage is not such a change. */
+/**
+ * Reports the VIPs whose DNS name now resolves to another address, so that clients miss the VIP. A
+ * lookup that merely fails is not reported.
+ */
 import type { Alarm } from '../base/alarm.ts';
 import { ipFamily } from '../base/ip.ts';
 import { abridged } from '../base/words.ts';

@@ -17,9 +17,15 @@ export interface Happening {
 }
 
 export interface Kind {
-  /** The facts that must match to merge members' observations; null for a member's own events. */
+  /**
+   * When several members record this kind of event, their records are merged if these facts match.
+   * Null for a kind that concerns only the recording member, and is not merged across members.
+   */
   readonly same: readonly string[] | null;
-  /** The window for merging observations; infinite for events with a unique identity. */
+  /**
+   * Records are merged only if they are at most this far apart. It is infinite for a kind whose
+   * facts identify one event, whenever it was recorded.
+   */
   readonly withinMs: Millis;
   readonly describe: (happening: Happening) => string;
 }

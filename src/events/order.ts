@@ -1,8 +1,11 @@
 /**
- * Merges the members' event logs into one order. Each member's own order is preserved. Between
- * members, timestamps decide, corrected by the current clock offsets and constrained by Raft: an
- * event that knows a term follows that term's election, which follows the release of all VIPs held
- * in earlier terms. The lease guarantees that order, regardless of clocks.
+ * Merges the members' event logs into one order. Each member's own order is preserved. Events of
+ * different members are ordered by their timestamps, corrected by the members' present clock
+ * offsets.
+ *
+ * Clocks can be wrong, so two rules override the timestamps. Raft and the lease guarantee both:
+ * - An event that was recorded in a term comes after that term's election.
+ * - An election comes after the release of all VIPs that were held in earlier terms.
  */
 import type { Millis } from '../base/clock.ts';
 import type { EventRecord } from './record.ts';
@@ -23,8 +26,9 @@ export interface Seen {
 }
 
 /**
- * The largest plausible clock error. Terms do not reorder events that are further apart than this,
- * because such events are from before and after a restore, which restarts the terms.
+ * The largest plausible clock error. If two events are further apart than this, their timestamps
+ * decide their order even where their terms disagree. Such a disagreement means that the cluster
+ * was restored from a snapshot between them, which restarts the terms.
  */
 const STRAY_MS: Millis = 600_000;
 
@@ -34,7 +38,8 @@ export function inOneOrder(memberLogs: readonly MemberLog[]): readonly Seen[] {
   for (;;) {
     const heads = lines.filter(({ head }) => head !== null);
     heads.sort((one, other) => (one.head?.atWallMs ?? 0) - (other.head?.atWallMs ?? 0));
-    // If the constraints form a cycle, fall back to timestamps.
+    // Take the first event that need not wait for another member's event. If all of them wait for
+    // each other, the timestamps decide.
     const next = heads.find((line) => !heads.some((other) => line.waitsFor(other))) ?? heads[0];
     const seen = next?.take();
     if (seen === undefined) return ordered;
@@ -81,8 +86,8 @@ class Line {
     const isBefore = (due: Due | null | undefined, term: number): boolean =>
       due != null && due.term < term && due.atWallMs - head.atWallMs < STRAY_MS;
     const elected = ownElection(head);
-    // A record has the term of the time when it was written. If the event began earlier than that,
-    // the term may be too new, so it is ignored.
+    // A record carries the term that was current when it was written. For an event that was
+    // recorded late, that term may be newer than the event, so it is ignored.
     const known = isLate(head) ? 0 : (head.record.term ?? 0);
     if (elected === null) return isBefore(other.#elections[other.#at], known + 1);
     return (
@@ -131,8 +136,9 @@ function inTheirPlace(seen: readonly Seen[]): readonly Seen[] {
 }
 
 /**
- * What to add to each record's time to correct for steps of the member's clock. The clock is
- * assumed to be right after a step, so the same process's earlier records were off by that step.
+ * What to add to each record's time to correct for the times when the member's clock was set. The
+ * clock is assumed to be right after it was set, so the earlier records of the same agent process
+ * were wrong by the size of that adjustment.
  */
 function corrections(records: readonly EventRecord[]): readonly Millis[] {
   const added: Millis[] = new Array(records.length).fill(0);

@@ -70,7 +70,8 @@ export function decodeRecord(line: string): EventRecord | null {
 /**
  * All records of a page, in their order.
  *
- * @param event only those of this name, which spares reading the others
+ * @param event if given, only the records with this event name are returned, and most other lines
+ *   need not be parsed
  */
 export function decodeRecords(lines: Uint8Array, event = ''): readonly EventRecord[] {
   const texts = Buffer.from(lines).toString('utf8').split('\n');

@@ -34,8 +34,8 @@ interface Holder {
 export class Timeline {
   #events: MergedEvent[] = [];
   /**
-   * By the facts that identify an event, the latest such event, into which further members' records
-   * can still be merged.
+   * The events into which further members' records can still be merged. The key is made of the
+   * facts that identify an event, and the value is the latest event with those facts.
    */
   readonly #open = new Map<string, MergedEvent>();
   readonly #holders = new Map<string, Holder>();

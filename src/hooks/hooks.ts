@@ -3,8 +3,9 @@
  * for example to move the address in a hosting provider's API. Each VIP runs one hook at a time,
  * and only for its latest change.
  *
- * The agent starts each retry itself, and not the process that runs the hooks (runner.ts). So the
- * retries stop if the agent freezes, and cannot take the address back from the next holder.
+ * The hooks run in a separate process (runner.ts), but that process never retries a failed hook by
+ * itself. The agent orders each retry. If the agent freezes and the VIP moves, the retries
+ * therefore stop, and cannot take the address back from the next holder.
  */
 import type { Alarm } from '../base/alarm.ts';
 import { Backoff, type BackoffOptions } from '../base/backoff.ts';
@@ -19,14 +20,15 @@ import { HookRunner } from './runner.ts';
 export type VipKind = 'control-plane' | 'service';
 
 /**
- * The most hooks that run at once for each kind of VIP. The kinds are counted apart, so that
- * Service VIPs never delay the control plane.
+ * The most hooks that run at once. Control-plane VIPs and Service VIPs each have this limit to
+ * themselves, so that the hooks of Service VIPs never delay those of the control plane.
  */
 const MAX_RUNNING = 4;
 const retryDelays: BackoffOptions = { firstMs: 1_000, maxMs: 30_000 };
 /**
- * An acquire hook is retried forever, because its failure is an outage. A release hook is retried
- * only twice, because a late one could undo the next holder's work.
+ * An acquire hook is retried forever, because clients may not reach the VIP until it succeeds. A
+ * release hook is retried only twice, because a late run could undo what the next holder's acquire
+ * hook has done.
  */
 const defaultRetries = { acquire: Number.POSITIVE_INFINITY, release: 2 };
 const RELEASE_WARNING_MS: Millis = 600_000;

@@ -32,6 +32,6 @@ process.on('disconnect', () => {
   for (const pid of pids.values()) killGroup(pid);
 });
 ignoreStopSignals();
-// Give up the protection from the OOM killer that came from the agent, so that hooks do not inherit
-// it.
+// This process has inherited the agent's protection from the OOM killer. Give it up, so that the
+// hooks do not inherit it in turn.
 dropOomProtection();

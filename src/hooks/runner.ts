@@ -1,4 +1,7 @@
-/** The agent's end of the hook runner. If the runner dies, the next attempt restarts it. */
+/**
+ * The agent's connection to the hook runner, the child process that starts the operator's hook
+ * commands. If the runner dies, it is started again when the next hook is to run.
+ */
 
 import { describeError } from '../base/errors.ts';
 import { type HookCommand, killGroup } from '../linux/process/hook.ts';
@@ -20,11 +23,17 @@ type Done = (error: string | null) => void;
 
 export class HookRunner {
   readonly #running = new Map<number, { readonly done: Done; pid?: number }>();
-  /** Started ahead of time, so that a failover does not wait for it. */
+  /**
+   * The runner process. It is started before any hook is due, so that a failover does not have to
+   * wait for it to start.
+   */
   #child: Child<ToRunner, FromRunner> | null = this.#spawn();
   #nextId = 0;
 
-  /** Returns a function that kills the hook. `done` is called once, after this has returned. */
+  /**
+   * Starts a hook, and returns a function that kills it. `done` is called exactly once, and never
+   * before `run` has returned.
+   */
   run(hook: HookCommand, done: Done): () => void {
     const id = this.#nextId++;
     this.#running.set(id, { done });

@@ -66,8 +66,8 @@ export interface HttpFacts {
   };
   readonly fence: FenceFacts;
   /**
-   * The thread that renews the lease while the main thread is busy. `peers` is null if it does not
-   * run.
+   * Describes the thread that renews the lease while the main thread is busy. `peers` is null if
+   * that thread is not running.
    */
   readonly standby: { readonly peers: number | null; readonly renewals: number };
   /** Gratuitous ARP and unsolicited NA frames sent. */

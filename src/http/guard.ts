@@ -1,7 +1,7 @@
 /**
  * Optional access control for the HTTP port: TLS, a token and client certificates. Changed files
- * are reloaded when a client arrives, so a renewed certificate needs no restart. Unusable files
- * leave the previous settings active, and never stop the agent.
+ * are reloaded when a client arrives, so a renewed certificate needs no restart. If a changed file
+ * is unusable, the agent keeps running with the previous settings.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
@@ -78,8 +78,9 @@ export class Guard {
       return { status: 403, type: TEXT, body: 'a client certificate is required\n' };
     }
     const body = 'a token is required: as the password in a browser, or as Authorization: Bearer\n';
-    // Browsers prompt for a user name, which is ignored, and a password. Chromium prompts only if
-    // Basic is the sole scheme offered.
+    // Offer only the scheme Basic, although Bearer is accepted too, because Chromium prompts for
+    // credentials only if Basic is the sole scheme. The user enters the token as the password, and
+    // the user name is ignored.
     const challenge = { 'www-authenticate': 'Basic realm="Holdfast"' };
     return { status: 401, type: TEXT, body, headers: challenge };
   }

@@ -14,7 +14,10 @@ export interface Resources {
   readonly peers: readonly BgpPeerSpec[];
 }
 
-/** The command that replaces all pools and peers that Kubernetes owns. Since format 8. */
+/**
+ * The command that replaces all pools and peers that Kubernetes owns. Added in version 8 of the
+ * state format.
+ */
 export interface SetResources extends Resources {
   readonly type: 'set-resources';
 }

@@ -1,6 +1,7 @@
 /**
  * Problems that only the leader's controller can see, because it watches Kubernetes. They are
- * replicated so that `status` can show them on every member. Since format 9.
+ * replicated so that `status` can show them on every member. Added in version 9 of the state
+ * format.
  */
 
 export interface ControllerFinding {
@@ -25,7 +26,10 @@ export interface DeadEndpoints {
   readonly count: number;
   /** The first few of those VIPs. */
   readonly addresses: readonly string[];
-  /** Whether new connections are steered away from the Node's pods. Since format 11. */
+  /**
+   * Whether new connections are steered away from the Node's pods. Added in version 11 of the state
+   * format.
+   */
   readonly avoidance?: {
     /** Why some nodes still send new connections to those pods; empty if none does. */
     readonly problem: string;
@@ -85,18 +89,24 @@ export interface ControllerFindings {
    */
   readonly reserved: readonly { readonly pool: string; readonly count: number }[];
   /**
-   * The unreachable Nodes that still have ready endpoints. Absent if there are none. Since format
-   * 10.
+   * The unreachable Nodes that still have ready endpoints. Absent if there are none. Added in
+   * version 10 of the state format.
    */
   readonly deadEndpoints?: readonly DeadEndpoints[];
-  /** Set if Kubernetes has Nodes, but no Holdfast member runs on any of them. Since format 10. */
+  /**
+   * Set if Kubernetes has Nodes, but no Holdfast member runs on any of them. Added in version 10 of
+   * the state format.
+   */
   readonly noMemberIsNode?: true;
-  /** The Services that share a control-plane VIP. Absent if there are none. Since format 10. */
+  /**
+   * The Services that share a control-plane VIP. Absent if there are none. Added in version 10 of
+   * the state format.
+   */
   readonly vipServices?: VipServices;
   /**
    * Set if kube-proxy was seen in IPVS mode. The value is the `id` that the connection to
    * Kubernetes had at that time. Each `holdfast kubernetes connect` changes that ID, so the finding
-   * does not carry over to a new connection. Since format 11.
+   * does not carry over to a new connection. Added in version 11 of the state format.
    */
   readonly ipvsSeenBy?: string;
 }

@@ -1,4 +1,7 @@
-/** The addresses that Services had, so that they can get them back. Since format 9. */
+/**
+ * The addresses that Services had, so that they can get them back. Added in version 9 of the state
+ * format.
+ */
 
 export const MAX_FORMER_ADDRESSES = 4_096;
 

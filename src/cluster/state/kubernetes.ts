@@ -19,9 +19,12 @@ export interface KubernetesSettings {
   readonly isDefault: boolean;
   /** Adds discovered API servers as backends. */
   readonly addsBackends: boolean;
-  /** Marks the pods on dead nodes as not ready. Since format 8. */
+  /** Marks the pods on dead nodes as not ready. Added in version 8 of the state format. */
   readonly marksDeadPods?: boolean | undefined;
-  /** Lets new connections go to the endpoints of dead nodes. Since format 11. */
+  /**
+   * Lets new connections go to the endpoints of dead nodes. Added in version 11 of the state
+   * format.
+   */
   readonly ignoresDeadNodes?: boolean | undefined;
   /**
    * The image of the pods that make `kubectl drain` wait while the cluster needs the Node's voter.
@@ -46,7 +49,8 @@ export interface Discovery {
   readonly nonMemberNodes: readonly string[];
   /**
    * BGP peers can choose their hosts by Node labels, in `nodeSelectors`. This list has one entry
-   * for each such selector, with the members whose Node it matches. Since format 10.
+   * for each such selector, with the members whose Node it matches. Added in version 10 of the
+   * state format.
    */
   readonly peerHosts?: readonly SelectedHosts[];
 }

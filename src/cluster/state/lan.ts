@@ -22,8 +22,8 @@ export interface DhcpRequest {
   /** If true, only `address` is acceptable, and not another one that the server offers. */
   readonly isFixed: boolean;
   /**
-   * Sent to the DHCP server as option 12, so that the server can enter the name in its DNS. Since
-   * format 10.
+   * Sent to the DHCP server as option 12, so that the server can enter the name in its DNS. Added
+   * in version 10 of the state format.
    */
   readonly hostname?: string;
 }

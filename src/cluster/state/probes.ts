@@ -1,6 +1,6 @@
 /**
  * The replicated findings of the Service probe (services/probe), which tests as a client whether
- * each member serves the Service VIPs. Since state format 9.
+ * each member serves the Service VIPs. Added in version 9 of the state format.
  */
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';

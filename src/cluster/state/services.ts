@@ -66,17 +66,17 @@ export interface Egress {
   readonly networks: readonly string[];
   /**
    * The pods that are the Service's only one on their node. Such a pod can keep a port of the
-   * Service as its source port. Since format 11.
+   * Service as its source port. Added in version 11 of the state format.
    */
   readonly singlePods?: readonly string[];
   /**
    * Set while none of the pods is ready: the members whose node runs one of them, and that may
-   * therefore hold the VIP. Since format 11.
+   * therefore hold the VIP. Added in version 11 of the state format.
    */
   readonly members?: readonly NodeId[];
   /**
    * The same Service's VIP in the other IP family. The member that holds that VIP must hold this
-   * one too. Since format 11.
+   * one too. Added in version 11 of the state format.
    */
   readonly follows?: string;
 }
@@ -89,11 +89,14 @@ export interface Allocation {
   readonly sharingKey: string;
   /** With `externalTrafficPolicy: Local`, the members that have a ready endpoint; else null. */
   readonly localMembers: readonly NodeId[] | null;
-  /** Identifies the pod selector of `Local` Services that share the address. Since format 10. */
+  /**
+   * Identifies the pod selector of `Local` Services that share the address. Added in version 10 of
+   * the state format.
+   */
   readonly selectorHash?: number;
   /**
-   * Set if the VIP is announced on only one of the pool's `interfaces`, namely this one. Since
-   * format 10.
+   * Set if the VIP is announced on only one of the pool's `interfaces`, namely this one. Added in
+   * version 10 of the state format.
    */
   readonly interface?: string;
   /**
@@ -114,7 +117,7 @@ export interface Allocation {
   readonly isMovable?: true;
   /** Set if the holder spreads the connections over the nodes. */
   readonly spread?: Spread;
-  /** Set if pods connect out from the VIP. Since format 10. */
+  /** Set if pods connect out from the VIP. Added in version 10 of the state format. */
   readonly egress?: Egress;
 }
 
@@ -159,7 +162,10 @@ export interface ImpairedMember {
    * announcing the ECMP VIPs.
    */
   readonly isAvoided: boolean;
-  /** Its service proxy failed so recently that it may only be restarting. Since format 10. */
+  /**
+   * Its service proxy failed so recently that it may only be restarting. Added in version 10 of the
+   * state format.
+   */
   readonly isRecent?: true;
 }
 
@@ -179,14 +185,17 @@ export interface Forwarding {
    * owner in our cluster does not answer for them meanwhile. Absent if there are none.
    */
   readonly standingBy?: readonly string[];
-  /** Absent rather than empty. Since format 11. */
+  /** Absent rather than empty. Added in version 11 of the state format. */
   readonly egressFaults?: EgressFaults;
   /**
    * Members whose agent is down, but whose host may still serve VIPs. Absent rather than empty.
-   * Since format 11.
+   * Added in version 11 of the state format.
    */
   readonly unattendedIds?: readonly NodeId[];
-  /** VIPs that no BGP session announces. Absent rather than empty. Since format 12. */
+  /**
+   * VIPs that no BGP session announces. Absent rather than empty. Added in version 12 of the state
+   * format.
+   */
   readonly unrouted?: readonly string[];
 }
 

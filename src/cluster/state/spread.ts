@@ -1,6 +1,7 @@
 /**
  * The holder of a *spread* Service VIP distributes new connections over the nodes that have
- * endpoints. This file decides which of those nodes get any. Pure. Since state format 9.
+ * endpoints. This file decides which of those nodes get any. Pure. Added in version 9 of the state
+ * format.
  */
 import type { NodeId } from '../../raft/types.ts';
 import { nodeStateOf } from './kubernetes.ts';

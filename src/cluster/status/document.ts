@@ -349,8 +349,8 @@ export interface ServiceVipStatus {
   /** Why it has no holder or is not forwarded; empty otherwise. */
   readonly reason: string;
   /**
-   * The internal state that the agent of the VIP's assigned member has for the VIP. It
-   * appears only in that member's own status.
+   * The VIP's internal state in the agent of the member to which it is assigned. The field appears
+   * only in that member's own status.
    */
   readonly holderState?: string;
 }

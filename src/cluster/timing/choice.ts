@@ -1,17 +1,19 @@
 /**
- * Chooses the active timing profile: the spec's, or with `auto` the fastest that the leader
- * measures to be stable. A profile sets the heartbeat interval and the promise, which is how long a
- * follower refuses to vote after a heartbeat. The choice affects only availability: any timing
- * within the bounds keeps the lease exclusive. Rules such as R2 are in docs/design/lease.md.
+ * Chooses the active timing profile. That is the profile in the spec or, with `auto`, the fastest
+ * one that the leader measures to be stable. A profile sets the heartbeat interval and the promise,
+ * which is how long a follower refuses to vote after a heartbeat. The choice affects only
+ * availability, because every permitted timing keeps the lease exclusive. Rules such as R2 are in
+ * docs/design/lease.md.
  *
  * Each time that a quorum acknowledges a round of heartbeats, the leader measures a delay: the age
- * of the previous acknowledged round, minus the heartbeat interval. It includes everything that
- * uses up a lease: the round trip, event-loop lag on both sides and TCP retransmissions. Three
- * times its 99.9th percentile must fit in the delay that the profile tolerates.
+ * of the previous acknowledged round, minus the heartbeat interval. This delay includes everything
+ * that uses up a lease: the round trip, event-loop lag on both sides and TCP retransmissions. A
+ * profile counts as stable if it tolerates three times the 99.9th percentile of the delays.
  *
- * One delay near that limit selects a slower profile, while a faster one needs a quiet period.
- * Followers adopt the leader's profile and keep it when they become leader. The profiles slower
- * than `wan` add seconds to each failover, so only an expired lease selects them.
+ * A single delay that comes close to what the profile tolerates selects a slower profile at once. A
+ * faster profile is tried only after a period without such delays. The profiles slower than `wan`
+ * add seconds to each failover, so they are selected only after a lease has really expired.
+ * Followers adopt the leader's profile, and keep it when they become leader.
  */
 
 import type { Millis } from '../../base/clock.ts';
@@ -41,8 +43,9 @@ export interface TimingView {
 }
 
 /**
- * A leader without a quorum requests ever shorter promises (rule R9). Followers wait this long
- * before they adopt a shorter one, so that they do not mistake that for a faster profile.
+ * Followers infer the leader's profile from the promise that it requests. But a leader that has
+ * lost its quorum also requests ever shorter promises (rule R9). So that they do not mistake that
+ * for a faster profile, followers wait this long before they adopt a shorter promise.
  */
 const ADOPT_SHORTER_AFTER_MS: Millis = 1_000;
 
@@ -51,14 +54,15 @@ const ladder = ['lan', 'balanced', 'wan', 'slow', 'slowest'] as const;
 type Step = (typeof ladder)[number];
 const firstStep: Step = 'balanced';
 /**
- * The slowest profile that works while followers cannot write. They must write any longer promise
- * to disk before they can acknowledge it (rule R2).
+ * The slowest profile that works while followers cannot write to disk. A follower has this
+ * profile's promise on disk in advance. It would have to write a longer promise before it could
+ * acknowledge it (rule R2).
  */
 const longestDisklessStep: Step = 'wan';
 
 /**
- * The tolerated delay must be at least `HEADROOM` times the percentile of the delays, and
- * `SINGLE_HEADROOM` times any single delay.
+ * A profile is too fast unless the delay that it tolerates is at least `HEADROOM` times the 99.9th
+ * percentile of the measured delays, and `SINGLE_HEADROOM` times each single delay.
  */
 const HEADROOM = 3;
 const SINGLE_HEADROOM = 2;
@@ -83,7 +87,11 @@ export class TimingChoice {
   /** A ring buffer of the latest delays. */
   readonly #delays = new Float64Array(DELAYS_KEPT);
   #count = 0;
-  /** The idle heartbeat interval at the previous sample, since the timing may have changed. */
+  /**
+   * The heartbeat interval of an idle cluster, as it was when the previous delay was measured. It
+   * is kept because the timing may have changed since, and the next round may still have used the
+   * old interval.
+   */
   #pauseMs: Millis = 0;
   #settledAt: Millis | null = null;
   #evaluateAt: Millis = Number.NEGATIVE_INFINITY;
@@ -130,9 +138,9 @@ export class TimingChoice {
   }
 
   /**
-   * A quorum has acknowledged a round when the previous one was `ageMs` old. Returns whether the
-   * timing changed.
+   * Call when a quorum has acknowledged a round of heartbeats. Returns whether the timing changed.
    *
+   * @param ageMs how long ago the previous acknowledged round was sent
    * @param wasExtended whether the standby thread has renewed the lease meanwhile
    */
   proved(now: Millis, ageMs: Millis, wasExtended = false): boolean {
@@ -152,19 +160,26 @@ export class TimingChoice {
     return this.#evaluate(now);
   }
 
-  /** A deposed leader turned out to be alive, so the promises were too short. */
+  /**
+   * Call when this node has replaced a silent leader that turns out to be alive. The promises were
+   * then too short, so `auto` selects a slower profile. Returns whether the timing changed.
+   */
   deposedLiveLeader(now: Millis): boolean {
     return this.#isAuto && this.#lengthen(now, 'a live leader lost its leadership', true);
   }
 
-  /** This node lost its lease and was re-elected at once: the promises were too short. */
+  /**
+   * Call when this node has lost its lease and was re-elected at once. The promises were then too
+   * short, so `auto` selects a slower profile. Returns whether the timing changed.
+   */
   reelected(now: Millis): boolean {
     return this.#isAuto && this.#lengthen(now, 'the lease expired on a live leader', true);
   }
 
   /**
-   * No election could succeed now, so an expired lease would leave the VIP without a holder.
-   * Selects the longest promise that needs no disk write. Returns whether the timing changed.
+   * Call while too many voters cannot write to disk for an election to succeed. An expired lease
+   * would then leave the VIP without a holder. To make an expiry unlikely, `auto` selects the
+   * longest promise that needs no disk write. Returns whether the timing changed.
    */
   holdLongestPromise(now: Millis): boolean {
     this.#settledAt = now;
@@ -184,8 +199,8 @@ export class TimingChoice {
       name: this.#isAuto ? `${name} (${this.#step})` : name,
       timing: this.timing,
       reason: this.#isAuto ? this.#reason : 'set in the spec',
-      // This is a getter because computing it sorts the samples, and the leader calls `view` for
-      // each message.
+      // Computing the percentile sorts the samples, and the leader calls `view` for each message. A
+      // getter does that work only when someone reads the value.
       get delayMs() {
         return delayMs();
       },
@@ -198,9 +213,9 @@ export class TimingChoice {
   }
 
   /**
-   * Chooses a slower or a faster profile by the percentile of the delays. With few samples, the
-   * percentile is just the largest one. It can then prevent a faster profile, but does not force a
-   * slower one.
+   * Chooses a slower or a faster profile by the 99.9th percentile of the delays. With fewer than a
+   * thousand samples, that percentile is just the largest delay, which may be an outlier. So it may
+   * then prevent a switch to a faster profile, but does not cause a switch to a slower one.
    */
   #evaluate(now: Millis): boolean {
     const delayMs = this.#delay();
@@ -221,7 +236,7 @@ export class TimingChoice {
   }
 
   #lengthen(now: Millis, reason: string, leaseExpired = false): boolean {
-    // Restart the quiet period, even at the slowest profile.
+    // Restart the wait before a faster profile is tried, even if there is no slower one to select.
     this.#settledAt = now;
     const longer = ladder[ladder.indexOf(this.#step) + 1];
     if (longer === undefined) return false;

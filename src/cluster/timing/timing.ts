@@ -1,12 +1,15 @@
 /**
  * The timing profiles, which trade failover time against tolerance of slow hosts and links. A
- * profile's main value is the promise: how long a follower refuses to vote after a heartbeat.
- * docs/design/lease.md calls it E, and has the rules, such as R3.
+ * profile's main value is the promise, which is how long a follower refuses to vote after a
+ * heartbeat. Rules such as R3 are in docs/design/lease.md, where the promise's length is called E.
  */
 import type { Timing } from '../../raft/types.ts';
 import type { TimingProfile } from '../spec/spec.ts';
 
-/** ρ: the assumed bound on a clock's rate error. Real monotonic clocks are far better. */
+/**
+ * The most that a clock is assumed to run fast or slow, as a ratio; the design calls it ρ. Real
+ * monotonic clocks are far more accurate.
+ */
 export const CLOCK_DRIFT = 0.01;
 
 /** Followers accept no promise outside this range (rule R3). */
@@ -16,8 +19,9 @@ export const promiseMsRange = { low: 100, high: 5000 } as const;
 export const AGENT_MARGIN_MS = 60;
 
 /**
- * The promise of `wan`. With `auto`, a leader switches to it when a majority cannot write to disk,
- * so followers record it on disk in advance (rule R2).
+ * The promise of the profile `wan`. With `auto`, a leader switches to `wan` when a majority cannot
+ * write to disk. A follower may only make a promise whose length it has on disk (rule R2), so
+ * followers write this length in advance, while they still can.
  */
 const LONGEST_PROMISE_MS = 600;
 
@@ -36,8 +40,9 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
     jitterMs: 150,
     longestPromiseMs: LONGEST_PROMISE_MS,
   },
-  // `wan` needs `longestPromiseMs` too. Without it, a follower would record a leader's shorter
-  // promise on disk, and could not raise that again once its disk is full.
+  // `wan` sets `longestPromiseMs` too, although its own promise is that long. Without the field, a
+  // follower would overwrite the length on its disk when a leader asks for shorter promises. If the
+  // disk then filled up, the follower could not return to the long promise.
   wan: {
     heartbeatMs: 75,
     idleIntervalMs: 150,
@@ -48,9 +53,10 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
 };
 
 /**
- * The profiles that `auto` chooses from. Those slower than `wan` have longer promises, but keep its
- * heartbeat rate for the sake of older versions. Those honour any promise in a heartbeat (rule R3),
- * but report a missing leader after 600 ms of silence.
+ * The profiles that `auto` chooses from. `slow` and `slowest` have longer promises than `wan`, but
+ * send heartbeats just as often, for the sake of older members. An older member honours whatever
+ * promise a heartbeat asks for (rule R3), but it reports the leader as missing after 600 ms without
+ * a heartbeat.
  */
 export const autoSteps = {
   ...profiles,

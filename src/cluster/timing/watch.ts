@@ -1,6 +1,8 @@
 /**
- * Feeds {@link TimingChoice}: on a leader, the quorum's delay and whether the deposed leader was
- * alive; on a follower, the leader's choice. Each method returns whether the timing changed.
+ * Passes a node's observations to {@link TimingChoice}, which chooses the timing profile. A leader
+ * passes on how long the quorum takes to answer, and whether the leader that it replaced was still
+ * alive. A follower passes on the timing that the leader uses. Each method returns whether the
+ * timing changed.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { RaftStatus } from '../../raft/rawnode.ts';
@@ -12,7 +14,10 @@ export class TimingWatch {
   readonly #choice: TimingChoice;
   /** The last heartbeat received. */
   #heard: { readonly from: NodeId; readonly at: Millis } | null = null;
-  /** The leader that this node deposed for missing heartbeats. If it replies soon, it was alive. */
+  /**
+   * The previous leader, if this node was elected because that leader's heartbeats stopped. A reply
+   * from it before `until` shows that it was alive all along.
+   */
   #deposed: { readonly id: NodeId; readonly until: Millis } | null = null;
   #provenAt: Millis | null = null;
   /** When this node stepped down with an expired lease; null once another leader is heard. */
@@ -66,8 +71,9 @@ export class TimingWatch {
 
   #deposedLeader(electedAt: Millis): { readonly id: NodeId; readonly until: Millis } | null {
     const { promiseMs } = this.#choice.timing;
-    // Followers promise not to vote for `promiseMs` after a heartbeat. An earlier election means
-    // that the old leader released the lease, so it was not deposed.
+    // Followers promise not to vote for `promiseMs` after a heartbeat. If this node was elected
+    // sooner than that, the old leader must have released its lease, and was not replaced for being
+    // silent.
     if (this.#heard === null || electedAt - this.#heard.at < promiseMs) return null;
     return { id: this.#heard.from, until: electedAt + 2 * promiseMs };
   }

@@ -9,14 +9,14 @@ export interface NotedAt extends Noted {
 }
 
 /**
- * A new backend counts as down until its first probes have finished. So it is reported as down only
- * after this long.
+ * A new backend has the state `down` until its first probes have finished, even if it is healthy.
+ * To avoid a false event, a new backend is reported as down only after this long.
  */
 const FIRST_PROBES_MS: Millis = 10_000;
 
 /**
- * The most events of one check. Further changes wait for the next check, so that one outage does
- * not flood the event log.
+ * The most events that one call of `checking` produces. Further changes wait for the next call, so
+ * that one outage does not flood the event log.
  */
 const EVENTS_MAX = 256;
 

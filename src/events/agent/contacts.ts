@@ -46,7 +46,10 @@ export class Contacts {
     return noted;
   }
 
-  /** Counts missed checks, and returns events for reported members that are back. */
+  /**
+   * Counts the checks in which each member was unreachable. Returns an event for each member that
+   * had been reported as unreachable and is now back.
+   */
   #note(reached: ReadonlyMap<string, boolean>, now: Millis): readonly Noted[] {
     const back: Noted[] = [];
     for (const [name, isReached] of reached) {

@@ -1,6 +1,7 @@
 /**
- * Records the events that have no log line. Elections and membership changes are recorded at once;
- * reachability, guards and backends are polled.
+ * Most events are taken from lines of the agent's log. This class records the events that have no
+ * such line. It records elections and membership changes at once, and finds the other changes by
+ * polling: the members' reachability, the backends, and the safety mechanisms (guards).
  */
 
 import type { CatchAndLog } from '../../base/catch-and-log.ts';
@@ -25,8 +26,8 @@ const EVERY_MS: Millis = 1_000;
 /** Consecutive checks without a leader before that is reported. */
 const LEADERLESS_CHECKS = 3;
 /**
- * Guards, the host's safety mechanisms such as the fences, are read from the kernel. So they are
- * read only at every fifth check.
+ * Guards are the host's safety mechanisms, such as the fences. Reading their state takes calls to
+ * the kernel, so it is done only at every fifth check.
  */
 const GUARDS_EVERY = 5;
 
@@ -41,7 +42,10 @@ export interface EventWatcherDeps {
   readonly guards: () => readonly GuardStatus[];
   /** Called every few seconds, with the guards that were just read. */
   readonly onGuards: (guards: readonly GuardStatus[]) => void;
-  /** While true, backends are not reported. */
+  /**
+   * Whether a new cluster still waits for its first healthy API server. Backends are expected to be
+   * down then, and produce no events.
+   */
   readonly awaitsFirstServer: () => boolean;
   /** Why this member, as the leader, last took a Service VIP from its holder. */
   readonly moveReason: (address: string) => string | undefined;
@@ -111,7 +115,8 @@ export class EventWatcher {
     const before = this.#view;
     this.#view = view;
     if (view.term < before.term) {
-      // A speaker has discarded its log, and the leader's terms and indices may be lower.
+      // This speaker has discarded its log, and fetches the leader's. That log's terms and indices
+      // may be lower than those seen so far, so forget the old ones.
       this.#knownIndex = 0;
       this.#deps.liveness.forget();
     }
@@ -127,8 +132,9 @@ export class EventWatcher {
   }
 
   /**
-   * Records how the Service VIPs have changed since the last summary. Only the leader does this,
-   * because members would summarize different intervals, which could not be merged.
+   * Records how the Service VIPs have changed since the last summary. Only the leader does this. If
+   * every member did, their summaries would cover different intervals, and could not be merged into
+   * one timeline.
    */
   #summarizeServices(): void {
     const changes = serviceChanges(this.#summarized, this.#view.state, this.#deps.moveReason);
@@ -141,7 +147,8 @@ export class EventWatcher {
       return;
     const before = this.#leadership;
     this.#leadership = { leader, term };
-    // After a start, the first known leader may have been elected long ago.
+    // The first leader that this agent sees after its start may have been elected long ago, so no
+    // election is recorded unless that leader is this node.
     if (before === null && leader !== selfId) return;
     const nameOf = (id: string): string => memberById(state, id)?.name ?? id;
     const isOwn = before?.leader === selfId;

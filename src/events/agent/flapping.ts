@@ -11,9 +11,11 @@ import type { LeaderLiveness } from './leader-liveness.ts';
 const THRESHOLD = 4;
 const WINDOW_MINUTES = 5;
 /**
- * A change of leader counts as unplanned only if the old leader was silent for this long. Its
- * release message alone is no reliable sign, because the successor's first heartbeat can overtake
- * it. Without a release, no timing profile allows an election this soon.
+ * A change of leader counts as unplanned only if the old leader was silent for this long. In a
+ * planned change, the old leader sends a message that releases its lease. But a change cannot be
+ * called unplanned just because that message is missing, since the successor's first heartbeat can
+ * overtake it. An election after a shorter silence must have been planned: without a release, no
+ * timing profile allows one so soon.
  */
 const MIN_SILENCE_MS: Millis = 200;
 

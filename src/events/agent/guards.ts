@@ -8,7 +8,10 @@ export class LostGuards {
   /** Whether each guard is active; null before the first check. */
   #before: ReadonlyMap<string, boolean> | null = null;
 
-  /** A guard that was missing from the start produces no event; `status` shows it. */
+  /**
+   * Returns the events since the last check. A guard that was missing from the start produces none,
+   * and is shown only by `status`.
+   */
   check(guards: readonly GuardStatus[]): readonly Noted[] {
     const before = this.#before;
     const problems = new Map<string, string>();

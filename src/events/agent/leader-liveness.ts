@@ -1,10 +1,10 @@
 /**
- * Infers from Raft messages whether the leader is reachable and how the previous one ended, and
- * thus whether the VIPs may be down. The lease guarantees that every election follows either a
- * handover or a long silence.
+ * Infers from Raft messages whether the leader is reachable and how the previous leadership ended,
+ * and thus whether the VIPs may be down. Followers do not vote while the leader's lease may be
+ * valid, so every election follows either a handover or a long silence of the leader.
  *
- * It has no timers, which would wake an idle host. It notices a silence only when a caller asks, an
- * election begins or the connection to the leader breaks.
+ * This class has no timers, because they would wake an idle host. It notices a silence only when a
+ * caller asks, an election begins or the connection to the leader breaks.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Message } from '../../raft/message.ts';
@@ -13,7 +13,7 @@ import type { NodeId, Term } from '../../raft/types.ts';
 /** How a leadership ended. */
 export interface LeadershipEnd {
   readonly handedOver: boolean;
-  /** From its last heartbeat to its successor's first; null after a handover. */
+  /** The time from that leader's last heartbeat to its successor's first; null after a handover. */
   readonly silentMs: Millis | null;
 }
 
@@ -36,8 +36,9 @@ interface KnownLeader {
 }
 
 /**
- * Heartbeats count as paused after this share of the `promiseMs` in the last one, the time for
- * which followers do not vote. Half of that is at least two heartbeat intervals.
+ * Each heartbeat carries `promiseMs`, the time for which followers must not vote. If no further
+ * heartbeat arrives within this share of that time, the heartbeats count as paused. Half of
+ * `promiseMs` is at least two heartbeat intervals.
  */
 const PAUSE_RATIO = 0.5;
 

@@ -8,8 +8,9 @@ export interface Noted {
 }
 
 /**
- * The events between two states. There are none if this member is not in `before`, because a
- * joining node's initial state is only a list of peers.
+ * The events between two states. There are none if this member is not in `before`. That is a
+ * joining node's initial state, which only lists its peers, so a comparison would report changes
+ * that never happened.
  */
 export function clusterChanges(
   before: ClusterState,

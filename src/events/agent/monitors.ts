@@ -56,7 +56,8 @@ export class Monitors {
       ...common,
       vip: vips.vip,
       carried: () => {
-        // A hundred speakers must not all probe a VIP that is failing over.
+        // Speakers probe no VIP. There can be a hundred of them, and they would all connect at once
+        // during a failover.
         const { state, selfId } = deps.node.view();
         return isSpeaker(memberById(state, selfId)) ? [] : vips.exclusive();
       },
@@ -64,7 +65,8 @@ export class Monitors {
         const why = await connectOnce(clock, address, port, timeoutMs);
         if (why !== null || vips.vip.holds(address)) return why;
         // A member may forward its own connections to the VIP straight to a backend. So a
-        // connection does not prove that the VIP has a holder, and the link is probed too.
+        // successful connection does not prove that the VIP has a holder, and this host also checks
+        // that the VIP is answered for on the link.
         const reason = await deps.wrongOnLink(address);
         return reason === null ? null : { reason };
       },

@@ -1,4 +1,7 @@
-/** Records the log lines that are events, so that the log and the event history have one source. */
+/**
+ * Some lines of the agent's log are also events for `holdfast events`. This file copies those lines
+ * to the event recorder, so that the code reports each of them only once.
+ */
 import { uptime } from 'node:os';
 import type { Clock } from '../../base/clock.ts';
 import type { Fields, Logger } from '../../base/log.ts';

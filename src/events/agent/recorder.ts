@@ -25,7 +25,10 @@ const FINAL_WRITE_MS: Millis = 500;
  * even if that is followed by a line that a power failure has truncated.
  */
 const LAST_LINES_BYTES = 16 * 1024;
-/** Normal drift, as a ratio of the elapsed time. More means that the clock was set. */
+/**
+ * The wall clock may drift from the monotonic clock by this share of the elapsed time. A larger
+ * difference means that the wall clock was set.
+ */
 const CLOCK_DRIFT = 0.001;
 const CLOCK_STEP_MS: Millis = 1_000;
 
@@ -55,8 +58,8 @@ export class Recorder {
   #wallOffset: { readonly ms: number; readonly at: Millis } | null = null;
   #timer: Timer | null = null;
   /**
-   * The latest write. It is null, and nothing is written, until `start` has been called, when the
-   * data directory is known to be this agent's own.
+   * The latest write. It is null until `start` is called, and nothing is written before then,
+   * because the data directory might still belong to another agent.
    */
   #writing: Promise<void> | null = null;
   #isClosed = false;
@@ -65,7 +68,10 @@ export class Recorder {
     this.#deps = deps;
   }
 
-  /** Starts writing. Earlier events are recorded after the start event. */
+  /**
+   * Starts writing, and returns what the journal says about the previous agent. Events that were
+   * noted before this call are written after the event `agent.started`.
+   */
   async start(version: string): Promise<FormerAgent | null> {
     const started = this.#noteOf('agent.started', {});
     const former = await this.#formerAgent();
@@ -112,7 +118,10 @@ export class Recorder {
     return this.#deps.journal.read(query);
   }
 
-  /** Adds this host's clock, for a reader on another host. */
+  /**
+   * Reads a page of events and adds this host's present time, with which a reader on another host
+   * can correct for the difference between their clocks.
+   */
   async readPage(query: JournalQuery): Promise<EventsPage> {
     return { ...(await this.read(query)), wallNowMs: this.#deps.clock.wallNow() };
   }

@@ -1,6 +1,7 @@
 /**
- * Downtime accounting. Starts the outage prober on any sign of an outage (missed heartbeats, a
- * handover, a backend change, a failed periodic probe), and records its results as events.
+ * Keeps account of the VIPs' downtime. On any sign of an outage, it starts the outage prober, which
+ * connects to the VIPs until they answer, and records the results as events. The signs are missed
+ * heartbeats, a handover, a change of a backend, and a failed periodic probe.
  */
 
 import type { CatchAndLog } from '../../base/catch-and-log.ts';
@@ -46,8 +47,9 @@ export interface AvailabilityDeps {
 }
 
 /**
- * The most VIPs whose outages are timed, because that takes frequent connections. The first ones
- * are enough, since all control-plane VIPs move together.
+ * The most VIPs whose outages are timed. Timing an outage takes frequent connections, which would
+ * be too many for all VIPs of a large spec. The first VIPs are enough, since all control-plane VIPs
+ * move together.
  */
 const MAX_TARGETS = 32;
 const SAME_CHANGE_MS: Millis = 5;
@@ -94,8 +96,8 @@ export class Availability {
     let last: { readonly held: boolean; readonly at: Millis } | null = null;
     vip.onChange(
       catchAndLog(({ address, held, reason }) => {
-        // A VIP that is released because it was removed from the spec means no outage of the
-        // others.
+        // The release of one VIP normally means that all are moving. That is not so if the VIP was
+        // removed from the spec, so such a release is ignored.
         if (!held && !this.#isInSpec(address)) return;
         // A thousand VIPs may change together, and each call below covers them all. So react only
         // to the first change of such a burst.
@@ -109,8 +111,8 @@ export class Availability {
   }
 
   /**
-   * Loads the recorded outages. If the other voters have no quorum without this host, the VIP was
-   * down while the agent was stopped, so that time counts as an outage too.
+   * Loads the recorded outages. It may also add one for the time in which this agent was stopped:
+   * if the other voters are too few for a quorum, the VIP must have been down for all that time.
    */
   async resume(former: FormerAgent | null): Promise<void> {
     const { clock, node, recorder } = this.#deps;
@@ -123,7 +125,8 @@ export class Availability {
         suspicion.gone(clock.now() - offMs, 'the agent was stopped'),
       );
     }
-    // Read backwards, to skip what this process records meanwhile.
+    // Read the event log from its end backwards. Events that this process appends meanwhile are
+    // then never reached, and so are not counted twice.
     for (let page: JournalPage | null = null; page?.hasMore !== false; ) {
       page = await recorder.read({ after: null, before: page?.start ?? null });
       const [first] = decodeRecords(page.lines.subarray(0, FIRST_LINE_BYTES));
@@ -165,7 +168,8 @@ export class Availability {
   }
 
   #followLeases({ state, selfId, quorum }: ClusterView): void {
-    // Without a quorum, the state may be from before a restart.
+    // Judge the DHCP leases only with a quorum. Without one, the state may be an outdated one from
+    // before this agent restarted.
     if (!quorum || (state.lan === undefined && this.#unleased.length === 0)) return;
     if (isSpeaker(memberById(state, selfId))) return;
     // Count only the VIPs that have had a DHCP lease. The wait for the first one is no outage.

@@ -52,8 +52,8 @@ export class Figure {
       const unanswered = unansweredOf(record);
       if (unanswered === null) continue;
       this.add(unanswered);
-      // Outages that the event log's rate limit left out are summed in `moreMs` of the next
-      // recorded one.
+      // The event log's rate limit may have left out some outages. The next recorded outage has
+      // their total duration in `moreMs`.
       const { moreMs } = record.facts;
       if (typeof moreMs === 'number') this.#count({ ...unanswered, forMs: moreMs });
     }

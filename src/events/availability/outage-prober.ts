@@ -1,7 +1,8 @@
 /**
- * Measures how long a VIP is down. It is idle while the cluster is healthy, since heartbeats and
- * the periodic probes cover that. On any sign of an outage it connects like a client, first every
- * few milliseconds and then with backoff, until the VIP responds.
+ * Measures how long a VIP is down. While the cluster is healthy, the prober is idle, because
+ * heartbeats and the members' periodic probes would reveal an outage. On any sign of one, it
+ * connects to the VIP like a client, first every few milliseconds and then with backoff, until the
+ * VIP responds.
  */
 
 import type { CatchAndLog } from '../../base/catch-and-log.ts';
@@ -26,8 +27,8 @@ const PER_VIP_MS: Millis = 3;
  */
 const CAMPAIGN_MS: Millis = 100;
 /**
- * Once a new leader is heard, the pause ends after this long. By then the leader has claimed the
- * VIP and served the waiting clients.
+ * Probes pause while the next holder is elected (`CAMPAIGN_MS`). Once the new leader is heard, they
+ * resume after at most this long. By then it has claimed the VIP and served the waiting clients.
  */
 const SUCCESSION_MS: Millis = 20;
 /** The probe timeout, ample for a host on the same network. */
@@ -35,17 +36,22 @@ const PROBE_TIMEOUT_MS: Millis = 250;
 /** A timer that fires more than this late means that this process stalled. */
 const LATE_MS: Millis = 20;
 /**
- * If this host lost the leader's heartbeats too, probes may fail for a while after those resume,
- * because the kernel retries neighbor resolution only once a second. Only probes that still fail
- * this long afterwards show that the VIP itself is down.
+ * If the leader's heartbeats were lost along with the probes, this host may have been cut off. Its
+ * probes can then go on failing for a while after the heartbeats resume, because the kernel retries
+ * ARP and NDP only once a second. So only probes that still fail this long after the heartbeats
+ * have resumed show that the VIP itself is down.
  */
 const RECOVERED_MS: Millis = 1_500;
 /**
- * An outage that lasts longer than this spans a periodic probe of the other members, so they are
- * asked whether they reached the VIP.
+ * After an outage longer than this, the other members are asked whether they reached the VIP, to
+ * learn whether only this host was affected. They probe only periodically, and may have made no
+ * probe during a shorter outage.
  */
 const OTHERS_PROBE_MS: Millis = 15_000;
-/** After this host has seen the first API server, the holder may need this long to see it too. */
+/**
+ * When this host sees a new cluster's first API server become healthy, the holder may need this
+ * much longer to see the same. Until then, failed probes are no outage.
+ */
 const FIRST_SERVER_GRACE_MS: Millis = 15_000;
 
 export type Cause = 'moved' | 'refused' | 'silent';
@@ -63,7 +69,10 @@ export interface Unanswered {
 export interface Target {
   readonly address: string;
   readonly port: number;
-  /** Why no member may hold the VIP. The address may be another device's, so it is not probed. */
+  /**
+   * Set, to the reason, while no member is allowed to hold the VIP. The VIP is then not probed,
+   * because another device may have the address by now.
+   */
   readonly withdrawn?: string;
 }
 
@@ -75,7 +84,10 @@ export interface OutageProberDeps {
   /** Each VIP, with the port of one of its frontends. */
   readonly targets: () => readonly Target[];
   readonly connect: Connect;
-  /** While true, failed probes are no outage. */
+  /**
+   * Whether a new cluster still waits for its first healthy API server. Failed probes are expected
+   * then, and are no outage.
+   */
   readonly awaitsFirstServer: () => boolean;
   /** Why this host cannot use the VIPs' links, or null. */
   readonly linkProblem: () => string | null;
@@ -139,7 +151,8 @@ export class OutageProber {
     const before = this.#leadership;
     const isAnother = before !== null && before.leader !== leader && before.leader !== selfId;
     const silentMs = isAnother ? (liveness.endBefore(term)?.silentMs ?? null) : null;
-    // No election succeeds before the old leader's lease has ended, so the VIP was down.
+    // The old leader fell silent instead of handing over. No election succeeds before its lease has
+    // ended, so the VIP was certainly down, whatever the probes show.
     if (silentMs !== null) {
       this.suspect((suspicion) =>
         suspicion.gone(clock.now() - silentMs, 'its holder stopped sending heartbeats'),
@@ -152,8 +165,9 @@ export class OutageProber {
   /** Heartbeats have stopped, so the VIPs may be down. */
   suspectSilence(): void {
     const { node, liveness } = this.#deps;
-    // If this host was the leader, the last heartbeat that it received is from before its term, and
-    // says nothing about this outage. It reports its own release instead.
+    // The outage is normally dated from the last heartbeat that this host received. That is wrong
+    // if this host was itself the leader, because it received none during its own term. A former
+    // leader dates the outage from its own release of the VIPs instead.
     const heardAt = this.#leadership?.leader === node.view().selfId ? null : liveness.heardAt;
     this.suspect((suspicion) => {
       if (heardAt !== null) suspicion.silentSince(heardAt);
@@ -185,8 +199,9 @@ export class OutageProber {
   }
 
   /**
-   * The holder has released the VIPs, so the outage is certain. The successor needs this host's
-   * vote, so probes wait until there is a new leader or one is overdue.
+   * Call when the holder has released the VIPs, which makes an outage certain. The successor needs
+   * this host's vote, and probing could delay that. So probes wait until there is a new leader, or
+   * until the election is overdue.
    */
   released(why: string): void {
     const now = this.#deps.clock.now();
@@ -282,7 +297,8 @@ export class OutageProber {
       return;
     }
     const outage = watch.suspicion.answered(sentAt);
-    // Stop probing only once there is a steady leader. Until then, the VIP may still go down.
+    // Although the VIP has answered, probing stops only if this host leads or gets regular
+    // heartbeats. Without a steady leader, the VIP may be about to go down.
     if (this.#isLeader() || this.#deps.liveness.steadySince !== null) this.#watches.delete(address);
     const wasAwaited = watch.awaitedAt !== null;
     watch.awaitedAt = null;

@@ -1,8 +1,9 @@
 /**
  * Derives the length of one VIP's outage from probe results. Pure.
  *
- * An outage begins at the VIP's release, or else at the holder's last heartbeat if it stopped
- * sending them, or else at the first failed probe. A few lost probes are not an outage.
+ * If the holder released the VIP, the outage begins at that release. If the holder stopped sending
+ * heartbeats, it begins at the last heartbeat. If neither happened, it begins at the first failed
+ * probe. Fewer than `MIN_FAILED_PROBES` lost probes are not enough to show an outage.
  */
 import type { Millis } from '../../base/clock.ts';
 
