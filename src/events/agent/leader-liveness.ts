@@ -37,8 +37,8 @@ interface KnownLeader {
 
 /**
  * Each heartbeat carries `promiseMs`, the time for which followers must not vote. If no further
- * heartbeat arrives within this share of that time, the heartbeats count as paused. Half of
- * `promiseMs` is at least two heartbeat intervals.
+ * heartbeat arrives within this share of that time, the heartbeats count as paused. In the built-in
+ * timing profiles, half of `promiseMs` is at least two heartbeat intervals.
  */
 const PAUSE_RATIO = 0.5;
 
