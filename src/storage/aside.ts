@@ -1,8 +1,9 @@
 /**
- * Small marker files in the data directory. `aside` and `rolled-back` say why this node takes no
- * part in the cluster, so that `status` can report that without an agent. An operator creates
- * `moved` after moving the data to another machine, to confirm that the previous machine is
- * permanently off.
+ * Small marker files in the data directory.
+ * - `aside` and `rolled-back` are written by the agent. They say why this node takes no part in the
+ *   cluster, so that `status` can report that even while no agent runs.
+ * - `moved` is created by an operator who has moved the data to this machine. It confirms that the
+ *   previous machine is permanently off.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,8 +11,9 @@ import { join } from 'node:path';
 const NOTE = 'aside';
 const WORD = 'moved';
 /**
- * Unlike the file `aside`, this one is not cleared when the next agent starts, because that agent
- * will fail in the same way.
+ * The file that says that the Raft log was rolled back to an earlier state. Unlike the file
+ * `aside`, it is not cleared when the next agent starts, because that agent will find the same log
+ * and fail in the same way.
  */
 const ROLLBACK = 'rolled-back';
 
@@ -33,20 +35,23 @@ export function noteAside(dataDir: string, reason: string | null): void {
 }
 
 /**
- * Records that the Raft log was rolled back to an earlier state, as by a restore of the disk, and
- * the remedy. Null clears the record.
+ * Records that the Raft log was rolled back to an earlier state, for example by a restore of the
+ * disk. `reason` describes that and says what to do. Null clears the record.
  */
 export function noteRollback(dataDir: string, reason: string | null): void {
   write(join(dataDir, ROLLBACK), reason);
 }
 
 /**
- * This marker is in the directory of the Raft log, so that it is moved or deleted along with that
- * log.
+ * The marker that says that this node's log has diverged from the cluster's. It is kept in the
+ * directory of the Raft log, so that it is moved or deleted along with that log.
  */
 const DIVERGED = 'diverged';
 
-/** Whether the log has entries that the cluster has lost, and must stay as it is. */
+/**
+ * Whether this node's log has been marked as diverged: it has entries that the rest of the cluster
+ * has lost, so it must not be overwritten.
+ */
 export function hasDiverged(raftDir: string): boolean {
   return existsSync(join(raftDir, DIVERGED));
 }
@@ -60,7 +65,8 @@ function write(path: string, reason: string | null): void {
     if (reason !== null) writeFileSync(path, `${reason}\n`, { mode: 0o600 });
     else if (existsSync(path)) rmSync(path);
   } catch {
-    // The disk is full or read-only. The reason is also logged.
+    // The disk is full or read-only. The failure is ignored, because the reason why this node takes
+    // no part is also in the agent's log.
   }
 }
 
@@ -69,7 +75,10 @@ export function moveMarkerPath(dataDir: string): string {
   return join(dataDir, WORD);
 }
 
-/** Whether the move was confirmed. Consumes the confirmation. */
+/**
+ * Whether an operator has confirmed the move by creating the `moved` file. The file is deleted, so
+ * that it confirms only one move.
+ */
 export function consumeMoveMarker(dataDir: string): boolean {
   const reported = read(moveMarkerPath(dataDir)) !== null;
   if (reported) rmSync(moveMarkerPath(dataDir), { force: true });

@@ -37,7 +37,8 @@ function storePath(dir: string): string {
 /** Verifies and opens the LevelDB store of `dir`. Throws operating errors. */
 export async function openStore(dir: string, createIfMissing: boolean): Promise<Store> {
   try {
-    // Check first: the constructor starts opening the store, which also repairs it.
+    // Check the files before constructing the store. The constructor starts opening it, and LevelDB
+    // then silently discards damaged data, which would hide the damage from the check.
     if (!createIfMissing) await checkStore(storePath(dir));
     const store: Store = new Level(storePath(dir), {
       keyEncoding: 'utf8',
@@ -59,10 +60,11 @@ export async function openStore(dir: string, createIfMissing: boolean): Promise<
 /**
  * Creates the durable state of a new node.
  *
- * @param bootstrap the first snapshot of a new cluster; null for a joiner, which gets its own from
- *   the leader.
- * @param owed if this host was a voter before, the longest time for which it may have promised a
- *   leader not to vote for another; none by default
+ * @param bootstrap the first snapshot of a new cluster. It is null for a joining node, which gets
+ *   its snapshot from the leader.
+ * @param owed a duration, for a host that was a voter before. It may have promised a leader not to
+ *   vote for another for up to this long, and the new node must honor that promise. By default
+ *   there is none.
  * @throws OperatingError data-exists, data-foreign, data-not-writable, data-unusable
  */
 export async function createDataDir(
@@ -83,7 +85,8 @@ export async function createDataDir(
     await mkdir(dir, { recursive: true, mode: 0o700 });
     await chmod(dir, 0o700);
     await refuseForeignFiles(dir);
-    // A store without an identity is left over from an interrupted attempt.
+    // The directory has no `identity` file, so any store in it is left over from an interrupted
+    // attempt to create it, and can be deleted.
     await rm(storePath(dir), { recursive: true, force: true });
     await mkdir(storePath(dir), { mode: 0o700 });
   } catch (error) {

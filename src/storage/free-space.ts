@@ -1,9 +1,11 @@
 /**
- * Handles a full disk. After ENOSPC, LevelDB would keep appending after a record that may be
- * incomplete. So the store is closed immediately and reopened when space is free, which repairs the
- * end of its journal as after a crash. Unacknowledged writes are then repeated.
+ * Handles a full disk. A write that fails with ENOSPC may leave an incomplete record in LevelDB's
+ * journal, and LevelDB would append further records after it. So the store is closed immediately,
+ * and reopened once there is free space. Reopening repairs the end of the journal, as after a
+ * crash. The writes that were not acknowledged are then repeated.
  *
- * Only a full disk is retried like this. After any other failed sync, the state on disk is unknown.
+ * Only a full disk is handled like this. A sync that fails for any other reason is never retried,
+ * because the state on disk is then unknown.
  */
 import { statfs } from 'node:fs/promises';
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
@@ -32,7 +34,7 @@ export function isNoSpace(error: unknown): boolean {
 /**
  * Opens the store of `dir` as soon as there is enough free space.
  *
- * @param isOver polled; true cancels the wait
+ * @param isOver is called regularly while waiting, and cancels the wait by returning true
  * @throws OperatingError as `openStore` does, and `data-full` if the wait is canceled
  */
 export async function openWithFreeSpace(
@@ -47,7 +49,8 @@ export async function openWithFreeSpace(
       try {
         return await openStore(dir, false);
       } catch (error) {
-        // A `status` command may hold the lock briefly.
+        // Keep trying if the disk is still full. Do the same if the store is locked, because a
+        // `status` command may hold the lock briefly.
         if (!isNoSpace(error) && errorCode(error) !== 'data-locked') throw error;
       }
     }
@@ -71,9 +74,9 @@ export class Shortage {
   }
 
   /**
-   * Whether enough space is available, or has been freed since the disk was fullest. The second
-   * test is needed because `bavail` omits the blocks that are reserved for root, so it can stay at
-   * zero although files have been deleted.
+   * Whether the disk has enough space again. That is so if `bavail` shows enough, or if `bfree` has
+   * grown by enough since the disk was fullest. The second test is needed because `bavail` omits
+   * the blocks that are reserved for root, so it can stay at zero although files have been deleted.
    */
   async hasEnded(): Promise<boolean> {
     const { bavail, bfree, bsize } = await statfs(this.#dir);

@@ -1,7 +1,7 @@
 /**
  * A rotating log of non-critical lines, independent of the Raft log. It keeps the newest few
- * megabytes in consecutive files. A position counts all bytes ever written, so a reader can resume
- * after old files are deleted.
+ * megabytes in consecutive files. A position in the journal is an offset into all bytes ever
+ * written, so a reader's position stays valid when old files are deleted.
  *
  * Nothing is synced: losing lines in a power failure is acceptable, and readers skip a truncated
  * line.
@@ -64,7 +64,7 @@ export class Journal {
   readonly #limits: JournalLimits;
   /** Oldest first; null before the first listing and after a failed write. */
   #parts: Part[] | null = null;
-  /** The last line may be truncated. */
+  /** Whether the file may end in an incomplete line, as after a crash or a failed write. */
   #isTorn = true;
 
   constructor(dir: string, limits: JournalLimits = defaultLimits) {

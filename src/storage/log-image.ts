@@ -88,8 +88,8 @@ export class LogImage implements LogReader {
     let voidFrom = last + 1;
     if (batch.hard !== undefined) this.#hard = batch.hard;
     if (batch.snapshot !== undefined) {
-      // Entries after the leader's snapshot may conflict with the leader's log, so discard the
-      // entire old log.
+      // The batch has a snapshot from the leader. Discard the entire old log, including any entries
+      // after the snapshot's index, because those may conflict with the leader's log.
       voidFrom = this.firstIndex();
       this.#snapshot = batch.snapshot;
       this.#entries = [];
@@ -107,7 +107,10 @@ export class LogImage implements LogReader {
     return { first: voidFrom, last };
   }
 
-  /** Replaces the log up to the snapshot's index; returns the range of removed entries. */
+  /**
+   * Replaces the entries up to the snapshot's index with the snapshot, and returns the range of the
+   * removed entries.
+   */
   compact(snapshot: Snapshot): IndexRange {
     const { index } = snapshot.meta;
     const first = this.firstIndex();

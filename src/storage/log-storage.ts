@@ -38,8 +38,8 @@ export interface OpenOptions {
   /** How long to wait for another process, such as `status`, to release the lock. */
   readonly lockWait?: { readonly clock: Clock; readonly maxMs: number };
   /**
-   * The clock on which writes wait for free space. Without it, a write to a full disk fails, and so
-   * do all later writes.
+   * If set, a write to a full disk waits for free space, timed by this clock. If not, such a write
+   * fails, and so do all later writes.
    */
   readonly freeSpaceWait?: Clock;
 }
@@ -137,8 +137,9 @@ async function* readAll(store: Store): AsyncGenerator<readonly [string, Uint8Arr
 }
 
 /**
- * LevelDB discards a torn batch entirely, and only synced writes are acknowledged. So any gap, or a
- * log that ends at the wrong index, is corruption.
+ * Checks that the log has no gap and ends at `lastIndex`. A crash cannot cause either fault,
+ * because LevelDB discards a partly written batch entirely, and only synced writes are
+ * acknowledged. So either fault means that the data is corrupt.
  */
 function checkLog(hard: HardState, lastIndex: Index, start: EntryId, entries: readonly Entry[]) {
   let before = start;
@@ -161,7 +162,8 @@ function checkLog(hard: HardState, lastIndex: Index, start: EntryId, entries: re
 }
 
 function image({ hard, snapshot, entries }: StoreContents): LogImage {
-  // A snapshot is always committed, even if the stored commit index is behind it.
+  // A snapshot contains only committed entries. So if the stored commit index is behind the
+  // snapshot, raise it to the snapshot's index.
   const commit = Math.max(hard.commit, snapshot?.meta.index ?? 0);
   return new LogImage({ ...hard, commit }, snapshot, entries);
 }
@@ -274,7 +276,10 @@ class LevelLogStorage implements LogStorage {
     return durable;
   }
 
-  /** Never rejects: a failure goes to the waiters, and to every later write. */
+  /**
+   * Writes the queued batches. The promise never rejects. Instead, a failure rejects the writes
+   * that were waiting for that batch, and every later write.
+   */
   async #flush(): Promise<void> {
     while (this.#next.waiters.length > 0) {
       const write = this.#next;
@@ -286,7 +291,8 @@ class LevelLogStorage implements LogStorage {
       } catch (error) {
         if (this.#failure === null && isNoSpace(error) && (await this.#hasFreeSpaceFor(write)))
           continue;
-        // After a failed fsync the on-disk state is unknown, so it is never retried.
+        // After a failed fsync, the state on disk is unknown, so the write is never retried.
+        // Remember the failure, so that all later writes fail too.
         this.#failure ??= writeFailure(error);
         for (const { reject } of write.waiters) reject(this.#failure);
       }

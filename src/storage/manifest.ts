@@ -11,11 +11,14 @@ import { VarintReader } from './varint-reader.ts';
 
 export interface StoreFiles {
   /**
-   * The number of the oldest journal whose writes are not yet in the tables. That file must exist
-   * for as long as the MANIFEST names it.
+   * The number of the oldest journal whose writes are not yet in the tables. That file has the only
+   * copy of those writes, so it must exist for as long as the MANIFEST names it.
    */
   readonly journal: number;
-  /** Tables in use. A crash may leave others behind, unlisted and possibly incomplete. */
+  /**
+   * The numbers of the tables in use. A crash may leave other table files behind, which the
+   * MANIFEST does not list and which may be incomplete.
+   */
   readonly tables: ReadonlySet<number>;
 }
 

@@ -1,11 +1,12 @@
 /**
  * Verifies LevelDB's record files (journals and the MANIFEST) before LevelDB opens them. LevelDB
  * silently drops a corrupt record and others after it, so a flipped bit would lose acknowledged
- * votes and entries. This reader reports corruption. It tolerates only a truncated last record,
- * which a crash during a write leaves.
+ * votes and entries. This reader reports the corruption instead. It tolerates only a truncated last
+ * record, because a crash during a write can leave one.
  *
- * Format: blocks of 32 KiB; fragments of a masked CRC-32C (4 bytes), a length (2), a type (1) and
- * the payload; no fragment crosses a block (LevelDB's doc/log_format.md).
+ * A record file consists of blocks of 32 KiB. Each record is stored as one or more fragments, and
+ * no fragment crosses a block boundary. A fragment has a masked CRC-32C (4 bytes), a length (2
+ * bytes), a type (1 byte) and the payload. See LevelDB's doc/log_format.md.
  */
 import { maskedCrc32c } from './crc32c.ts';
 
@@ -55,7 +56,10 @@ export function readRecordLog(file: Uint8Array): RecordLog {
   }
 }
 
-/** The fragment at or after `at`; null where the file ends before its header does. */
+/**
+ * Returns the next fragment at or after the offset `at`, or null if the file ends before that
+ * fragment's header is complete.
+ */
 function fragmentAt(file: Uint8Array, at: number): Fragment | null {
   const blockLeft = BLOCK_BYTES - (at % BLOCK_BYTES);
   const start = blockLeft < HEADER_BYTES ? at + blockLeft : at;
@@ -79,7 +83,10 @@ function checksumHolds(file: Uint8Array, start: number, end: number): boolean {
   return view.getUint32(start, true) === maskedCrc32c(file.subarray(start + 6, end));
 }
 
-/** Whether a crash in the middle of writing `fragment` explains what is there. */
+/**
+ * Whether an invalid fragment could be the result of a crash while it was being written, and so
+ * need not be corruption.
+ */
 function isTorn(file: Uint8Array, fragment: Fragment): boolean {
   const blockEnd = blockEndOf(fragment);
   if (fragment.end > blockEnd) return isUnwritten(file, { ...fragment, end: blockEnd });
@@ -98,8 +105,9 @@ function isUnwritten(file: Uint8Array, { start, end }: Fragment): boolean {
 }
 
 /**
- * Whether a fragment that extends beyond the file really has a corrupt length: either its checksum
- * matches the bytes present, or valid fragments follow it.
+ * A fragment that extends beyond the end of the file looks like a write that a crash cut short.
+ * This returns true if its length field is corrupt instead. Two signs show that: the checksum
+ * matches the bytes that are present, or valid fragments follow.
  */
 function isFollowed(file: Uint8Array, { start }: Fragment): boolean {
   if (checksumHolds(file, start, file.length)) return true;

@@ -1,6 +1,7 @@
 /**
- * Encodes and decodes stored values. Each has an envelope with a format version and a checksum that
- * also covers the key, which detects corrupt, misplaced and newer values.
+ * Encodes and decodes stored values. Each value is wrapped in an envelope with a format version and
+ * a checksum. The version reveals a value that a newer release wrote. The checksum covers the key
+ * too, so it reveals both a corrupt value and one that is stored under the wrong key.
  */
 import {
   EntryRecord,
@@ -30,7 +31,10 @@ export const hardKey = 'hard';
 export const snapshotKey = 'snapshot';
 const entryPrefix = 'entry/';
 
-/** Entries sort by index: 14 hex digits hold every safe integer. */
+/**
+ * Returns the key of a log entry. The index is padded to 14 hex digits, enough for every safe
+ * integer, so that the keys sort in the order of the log.
+ */
 export function entryKey(index: Index): string {
   return entryPrefix + index.toString(16).padStart(14, '0');
 }
@@ -77,7 +81,8 @@ export function encodeEntry(entry: Entry): Uint8Array {
 
 export function decodeEntry(key: string, bytes: Uint8Array): Entry {
   const { index, term, type, data } = unseal(key, bytes, (body) => EntryRecord.decode(body));
-  // A copy: the decoded one is a view that would keep the whole stored value alive.
+  // Copy the entry's data. The decoded bytes are a view, which would keep the whole stored value in
+  // memory.
   const own = new Uint8Array(data);
   if (entryKey(index) !== key) throw dataCorrupt(`${key} holds the entry ${index}`);
   if (type !== EntryType.NORMAL && type !== EntryType.CONF_CHANGE) {

@@ -2,8 +2,9 @@
 import { errorCode, OperatingError } from '../base/errors.ts';
 
 /**
- * The data directory is corrupt. A node that voted with it could contradict the votes that it has
- * cast and the entries that it has acknowledged.
+ * The error for a corrupt data directory. The node must not run with such data: it may have
+ * forgotten votes that it has cast and entries that it has acknowledged, and could then contradict
+ * them.
  */
 export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
   return new OperatingError({

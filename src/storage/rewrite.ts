@@ -8,11 +8,13 @@ import { openUnlocked, readStore, type StoreContents } from './log-storage.ts';
 import { encodeHardState, encodeSnapshot, entryKey, hardKey, snapshotKey } from './records.ts';
 
 /**
- * Replaces the whole log in `dir` by the snapshot that `renew` derives from it. `promiseMaxMs` is
- * kept, because the node may still be bound by its promise to a leader not to vote for another
- * (rule R2 of docs/design/lease.md).
+ * Replaces the whole log in `dir` with the snapshot that `renew` derives from it. The stored
+ * `promiseMaxMs` is kept. Before it stopped, the node may have promised a leader not to vote for
+ * another for that long, and it must still wait that out when it starts (rule R2 of
+ * docs/design/lease.md).
  *
- * @throws OperatingError as `openLogStorage` does, and whatever `renew` throws: nothing is changed
+ * @throws OperatingError as `openLogStorage` does, and whatever `renew` throws. The log is then
+ *   unchanged.
  */
 export async function rewriteLog(
   dir: string,

@@ -1,10 +1,12 @@
 /**
- * Verifies the files of a LevelDB store before it is opened. LevelDB silently accepts many kinds of
- * corruption, and then deletes what it could not parse. Crash artifacts are tolerated: incomplete
- * files that the MANIFEST does not list yet, and a truncated last write.
+ * Verifies the files of a LevelDB store before it is opened. This is needed because LevelDB
+ * silently accepts many kinds of corruption, and then deletes what it could not parse. What a crash
+ * can leave behind is tolerated: incomplete files that the MANIFEST does not list yet, and a
+ * truncated last write.
  *
- * Another process may be using the store (`status` runs alongside an agent), so a file that
- * disappears during the check is not corruption.
+ * Another process may be using the store during the check, as when `status` runs alongside an
+ * agent. That process deletes files that it no longer needs, so a file that disappears during the
+ * check is not corruption.
  */
 import { readdir, readFile } from 'node:fs/promises';
 import { errorCode } from '../base/errors.ts';
@@ -13,7 +15,10 @@ import { readRecordLog } from './record-log.ts';
 import { dataCorrupt } from './refusals.ts';
 import { damagedBlock } from './table-check.ts';
 
-/** How many times the file list is read if a listed file is missing. */
+/**
+ * If a file that the MANIFEST lists is missing, another process may just have replaced it. So the
+ * list is read up to this many times before the file counts as lost.
+ */
 const MAX_ATTEMPTS = 4;
 
 /** @throws OperatingError `data-corrupt` */

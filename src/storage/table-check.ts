@@ -1,23 +1,28 @@
 /**
- * Verifies the checksums of a LevelDB table (.ldb), which LevelDB does only when it compacts. Our
- * values have checksums of their own, but LevelDB's keys and sequence numbers between them do not.
- * A bit flipped in those could bring back an older value of a key, such as a vote.
+ * Verifies the checksums of a LevelDB table (.ldb), which LevelDB itself does only when it
+ * compacts. Our values have checksums of their own, but those do not cover the keys and sequence
+ * numbers that LevelDB stores around them. A flipped bit there could bring back an older value of a
+ * key, such as an earlier vote.
  *
- * Format: blocks, each followed by a type (1 byte) and a masked CRC-32C (4); a footer of 48 bytes
- * with the locations of two index blocks and a magic number (LevelDB's doc/table_format.md).
+ * A table consists of blocks, each followed by a type (1 byte) and a masked CRC-32C (4 bytes). It
+ * ends with a footer of 48 bytes, which has the locations of two index blocks and a magic number.
+ * See LevelDB's doc/table_format.md.
  */
 import { maskedCrc32c } from './crc32c.ts';
 import { VarintReader } from './varint-reader.ts';
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
-/** Even an empty block ends with the number of its restart offsets. */
+/**
+ * Every block ends with a list of offsets (LevelDB's "restart points") and their count. The count
+ * takes this many bytes, so no valid block is shorter.
+ */
 const RESTART_COUNT_BYTES = 4;
 const MAGIC = 0xdb4775248b80fb57n;
 
 interface Block {
   readonly offset: number;
-  /** Without its trailer. */
+  /** The block's size, without the type and the checksum that follow it. */
   readonly size: number;
 }
 
@@ -57,14 +62,18 @@ function isWhole(table: Uint8Array, { offset, size }: Block): boolean {
   return stored === maskedCrc32c(table.subarray(offset, end - 4));
 }
 
-/** The blocks listed in an index block: key and block handle entries, then restart offsets. */
+/**
+ * Returns the blocks that an index block lists. An index block consists of entries, each with a key
+ * and the location of a block, followed by the offsets of its restart points.
+ */
 function listed(table: Uint8Array, { offset, size }: Block): readonly Block[] {
   const index = table.subarray(offset, offset + size);
   const restarts = viewOf(index).getUint32(size - RESTART_COUNT_BYTES, true);
   const reader = new VarintReader(index.subarray(0, size - 4 * (restarts + 1)));
   const places: Block[] = [];
   while (!reader.done) {
-    // The lengths of the shared key prefix, the rest of the key, and the block handle.
+    // Each entry starts with three lengths: that of the prefix that its key shares with the
+    // previous key, that of the rest of the key, and that of the block's location.
     reader.number();
     const rest = reader.number();
     reader.number();

@@ -1,8 +1,8 @@
 /**
- * Tests with a small file whether the Raft log's disk is writable. An idle node would otherwise
- * find out only when a critical write, its vote, fails. The reported free space is not enough to
- * tell. A full ext4 still reports some, and a read-only file system, a quota or a lack of inodes
- * does not show in it.
+ * Tests whether the Raft log's disk is writable, by writing a small file. Without this test, an
+ * idle node would learn of a bad disk only when it fails to store its vote in an election. Reading
+ * the free space is no substitute. A full ext4 still reports some free space, and the number does
+ * not reveal a read-only file system, an exhausted quota or a lack of inodes.
  */
 import { open, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -10,19 +10,25 @@ import type { Clock, Millis } from '../base/clock.ts';
 import { describeError } from '../base/errors.ts';
 import { isNoSpace, NEEDED_BYTES, NO_SPACE, Shortage } from './free-space.ts';
 
-/** The size of the test file. With less space than this, a few more log entries fill the disk. */
+/**
+ * The size of the test file. A disk that cannot take this much counts as full, because a few more
+ * log entries would fill it.
+ */
 const PROBE_BYTES = 64 * 1024;
 export const PROBE_EVERY_MS: Millis = 60_000;
 const RETRY_MS: Millis = 1_000;
 /** A probe that takes longer counts as failed until it ends. */
 const HUNG_AFTER_MS: Millis = 10_000;
 /**
- * An upper bound on how fast a disk fills up. The free space is read again before the disk could be
- * full at this rate.
+ * The fastest rate at which a disk is assumed to fill up. It sets how often the free space is read:
+ * the next reading comes before the disk could be full at this rate.
  */
 const FILLED_BYTES_PER_MS = 8 * 1024 * 1024;
 const MAX_REST_MS: Millis = 5_000;
-/** ext4 reports up to 16 MB as free that no file can use. */
+/**
+ * With less reported free space than this, the disk may in fact be full, because ext4 reports up to
+ * 16 MB as free that no file can use.
+ */
 const NEARLY_FULL_BYTES = 16 * 1024 * 1024 + NEEDED_BYTES;
 
 export class WriteProbe {
@@ -55,8 +61,8 @@ export class WriteProbe {
   }
 
   /**
-   * Probes now. Scripts may call this in a loop, so while the disk works, at most one probe per
-   * minute is synced to it.
+   * Probes now. Scripts may call this in a loop, and each sync wears the disk. So while the disk
+   * works, the test file is synced at most once per minute.
    */
   async check(): Promise<void> {
     await this.settled();
@@ -68,8 +74,8 @@ export class WriteProbe {
   }
 
   /**
-   * Starts `work` unless a check is running. Callers that have waited for the same check thus share
-   * the next one.
+   * Starts `work`, unless a check is already running, in which case that check is shared. So if
+   * several callers have waited for one check to end, they start only one new check between them.
    */
   #run(work: () => Promise<void>): Promise<void> {
     this.#running ??= {
@@ -95,7 +101,8 @@ export class WriteProbe {
 
   async #probe(wantsSync: boolean): Promise<void> {
     this.#probedAt = this.#clock.now();
-    // Only a synced write shows that a failed disk works again.
+    // After a failure, always sync the test file, because only a synced write proves that the disk
+    // works again.
     const syncs = wantsSync || this.#problem !== null;
     try {
       if (this.#shortage !== null && !(await this.#shortage.hasEnded())) return;
@@ -104,7 +111,8 @@ export class WriteProbe {
       this.#problem = null;
       this.#shortage = null;
     } catch (error) {
-      // A lack of file descriptors says nothing about the disk, and the log is open already.
+      // The process or the system has run out of file descriptors. That says nothing about the
+      // disk, and does not affect the Raft log, whose files are already open.
       if (['EMFILE', 'ENFILE'].includes((error as NodeJS.ErrnoException).code ?? '')) return;
       this.#problem = problemOf(error);
       this.#shortage = isNoSpace(error) ? await Shortage.begin(this.#dir) : null;
@@ -113,9 +121,9 @@ export class WriteProbe {
 }
 
 /**
- * Writes a file that has already been unlinked. Without a sync, the data is discarded before it
- * reaches the disk, which spares flash storage. The write still tests the file system, which must
- * create the file and reserve the space.
+ * Creates a file, unlinks it, and then writes to it. Unless `syncs` is set, the data is discarded
+ * before it reaches the disk, which spares flash storage. The write still tests the file system,
+ * which must create the file and reserve the space.
  */
 async function writeAndDelete(path: string, syncs: boolean): Promise<void> {
   await using file = await open(path, 'w', 0o600);

@@ -1,6 +1,7 @@
 /**
- * Sends probes from this member as a client would, and matches the replies. Whatever a request asks
- * for, it sends only to allocated VIPs, to their Services' ports, and through members.
+ * Sends probes from this member as a client would, and matches the replies to them. Another
+ * member's request cannot make it send packets just anywhere: probes go only to allocated VIPs,
+ * only to their Services' ports, and only through members.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { hostOf, inSubnet, ipFamily } from '../../base/ip.ts';
@@ -23,14 +24,14 @@ import { tcpPortsOf } from './groups.ts';
 const READ_AFTER_MS: readonly Millis[] = [3, 30, 120, 200];
 const PROBES_PER_TURN = 16;
 /**
- * How long an ARP or NDP probe may wait for the agent's rate limit on such packets. A probe that
- * could not be sent by then has no result.
+ * The agent limits its rate of ARP and NDP packets, and a probe of those kinds may wait this long
+ * for its turn. A probe that could not be sent by then has no result.
  */
 const MAX_BUDGET_WAIT_MS: Millis = 1_100;
 const CLOSE_AFTER_MS: Millis = 10_000;
 /**
- * The source ports are above Linux's ephemeral ports. Each probe has its own port, so that it
- * matches no existing conntrack entry.
+ * Probes use source ports above Linux's ephemeral range, which the host's own connections use. Each
+ * probe has its own port, so that it matches no existing conntrack entry.
  */
 const FIRST_PORT = 61_000;
 const PORTS = 65_536 - FIRST_PORT;
@@ -135,7 +136,8 @@ export class Prober {
     const link = places.links.find(({ name }) => name === place.interface);
     if (link?.mac == null || !link.up) return null;
     const path = { link, mac: link.mac };
-    // In a routed pool, the target may be on another link, where its MAC cannot be reached.
+    // In a routed pool, the target member may be on another link. A frame cannot be sent to its MAC
+    // then, so it is not probed.
     if (place.isRouted && !(targetIp !== null && isNear(targetIp, link))) return null;
     if (kind === 'neighbor') {
       return targetIp === null
@@ -143,12 +145,13 @@ export class Prober {
         : this.#resolve(path, targetIp, sourceOn(link, targetIp), target.macs);
     }
     const onLink = sourceOn(link, address);
-    // If this host has no address on the link, it uses one of another link. The probe then looks
-    // like a packet from a routed client.
+    // If this host has no address on the probe's link, it uses its address on another link as the
+    // source. The probe then looks like a packet from a client behind a router.
     const source = onLink ?? this.#otherSource(places.links, address);
-    // An ARP request must not have another link's address as its source, because receivers could
-    // then send that address's traffic to this link. NDP has no such effect, and needs a source,
-    // because a solicitation without one would be answered to all hosts.
+    // An ARP request must not have an address of another link as its source, because receivers
+    // could then send that address's traffic to this link. An NDP solicitation has no such side
+    // effect, so it may use any source address. It needs one, because the answer to a solicitation
+    // without a source is sent to all hosts.
     if (kind === 'arp')
       return this.#resolve(path, address, ipFamily(address) === 4 ? onLink : source);
     if (kind !== 'syn' || source === undefined || !tcpPortsOf(vip).includes(probe.port))
@@ -181,8 +184,9 @@ export class Prober {
       return { outcome: 'unknown', exceedsBudget: true };
     if (!this.#send(path, probeCodec.question(address, path.mac, source))) return null;
     const attempt: Attempt = { outcome: 'silent', finish: () => this.#resolutions.delete(onFrame) };
-    // A neighbor advertisement to `source` follows the other host's routes. Every other reply comes
-    // back on the probe's link, and on another link the address may belong to an unrelated host.
+    // An NDP reply to `source` follows the replying host's routes, so it is accepted on any
+    // interface. All other replies come back on the probe's own link, and are accepted only there.
+    // On another link, the same address may belong to an unrelated host.
     const isRouted = source !== undefined && ipFamily(address) === 6;
     const onFrame = (frame: Uint8Array, interfaceIndex: number): void => {
       if (!isRouted && interfaceIndex !== path.link.index) return;
@@ -194,7 +198,8 @@ export class Prober {
   }
 
   /**
-   * Sends a SYN to each of the target's MACs, or only to the one that has answered on this link.
+   * Sends a SYN to each of the target member's MACs. If one of them has answered on this link
+   * before, the SYN goes only to that one.
    */
   #connect(
     path: Path,
@@ -234,7 +239,8 @@ export class Prober {
         if (holder !== target && holder?.macs.includes(fromMac)) attempt.outcome = 'relayed';
         else attempt.outcome = isReset ? 'refused' : 'answered';
       });
-      // Send a reset even if there was no answer, so that no conntrack entry stays behind.
+      // Send a reset even if there was no answer, so that the SYN leaves no conntrack entry behind
+      // on the probed node.
       resets.push(() => {
         this.#syns.delete(key);
         send(TcpFlag.rst, first + 1);
@@ -260,7 +266,10 @@ export class Prober {
   }
 }
 
-/** The link in the subnet of the first of these addresses that has one. */
+/**
+ * Finds the first of these addresses that lies in the subnet of one of this host's links, and
+ * returns that link.
+ */
 function placeNear(
   addresses: readonly string[],
   links: readonly Link[],
@@ -269,7 +278,10 @@ function placeNear(
   return { interface: link?.name, isRouted: false };
 }
 
-/** An address of the link in the family of `peer`, if possible in its subnet. */
+/**
+ * Returns this host's address on the link in the same family as `peer`, preferring one in the
+ * subnet of `peer`.
+ */
 function sourceOn({ addresses }: Link, peer: string): string | undefined {
   const usable = addresses.filter(({ address }) => ipFamily(address) === ipFamily(peer));
   return (usable.find((it) => inSubnet(peer, it.address, it.prefixLength)) ?? usable[0])?.address;

@@ -1,4 +1,7 @@
-/** Finds the pools whose routed clients this host's `rp_filter` drops. IPv6 has no such setting. */
+/**
+ * Finds the pools for which this host's reverse path filter (`rp_filter`) drops the packets of
+ * clients behind a router. Only IPv4 is checked, because IPv6 has no such setting.
+ */
 import { ipFamily } from '../../base/ip.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { firstAddresses } from '../../cluster/spec/pools.ts';
@@ -9,11 +12,13 @@ import type { PoolInterfaces } from '../holder/pool-interfaces.ts';
 const STRICT = 1;
 
 /**
- * `rp_filter` drops a packet if the route back to its source uses another link. The kernel checks
- * that after DNAT has replaced the VIP, so an `ip rule` for the VIP as source does not help. On a
- * link without an IPv4 address, loose mode acts like strict mode (`__fib_validate_source`).
+ * In strict mode, `rp_filter` drops a packet if the route back to its source uses another link than
+ * the one on which it arrived. An `ip rule` that routes replies from the VIP through the right link
+ * does not help, because the kernel makes the check after DNAT has replaced the VIP. Loose mode
+ * normally avoids the drop, except on a link without an IPv4 address, where it acts like strict
+ * mode (`__fib_validate_source`).
  *
- * @param rpFilterOf the value that is in effect on a link
+ * @param rpFilterOf returns the value of `rp_filter` that is in effect on a link
  */
 export function reversePathProblems(
   { spec, services }: ClusterState,

@@ -40,14 +40,20 @@ import {
   type Snapshot,
 } from './groups.ts';
 
-/** How many VIPs that are new on their holder are tried in one round. */
+/** How many VIPs that have not been probed on their present holder yet are tried in one round. */
 const NEW_VIPS_PER_ROUND = 3;
 const COMPARISONS_PER_ROUND = 4;
 /** How many of the VIPs that a member has failed are tried again. */
 const RETRIES_PER_ROUND = 8;
-/** ARP requests are broadcast, so their number must not grow with the cluster. */
+/**
+ * How many ARP requests are sent in one round. They are broadcast, so their number must not grow
+ * with the cluster.
+ */
 const ARP_PER_ROUND = 2;
-/** How many VIPs are searched for one that a member without VIPs could hold. */
+/**
+ * To probe a member that holds no VIP, the sampler needs a VIP that the member could hold. It
+ * searches this many VIPs for one.
+ */
 const SEARCH_WINDOW = 64;
 const MAX_RETRY_MS: Millis = 8_000;
 const MISSES_TO_REPORT = 3;
@@ -66,7 +72,10 @@ export interface SamplerDeps {
 
 /** What the earlier rounds have shown about one VIP. */
 interface History {
-  /** The log index of the assignment to a holder under which the VIP was last probed. */
+  /**
+   * The log index at which the VIP had been assigned to its holder when it was last probed. A
+   * different index shows that the VIP has been reassigned since.
+   */
   readonly assignedAt: Index;
   /** The consecutive tries in which no member answered. */
   readonly misses: number;
@@ -147,7 +156,8 @@ export class Sampler {
     ]);
     for (const { holder, address } of arpFailures.flat()) {
       // A member that is cut off from the link fails both the ARP and the SYN probe. Record only
-      // the SYN failure, which ends as soon as the member is back.
+      // the SYN failure, which ends as soon as the member is back. An ARP failure would go on
+      // counting against the member for a fixed time.
       if (holder === null || this.#failures.failsSyn(holder, address)) continue;
       this.#failures.arpFailed(holder, address, this.#deps.clock.now());
     }
@@ -171,7 +181,10 @@ export class Sampler {
     return this.#failures.addressesOf(id).flatMap((address) => vips.get(address) ?? []);
   }
 
-  /** Forgets what concerns deleted VIPs and members, and failures that no probe could clear. */
+  /**
+   * Forgets the records of deleted VIPs and members. It also forgets the failures that can no
+   * longer be tested, because no probe could ever end them.
+   */
   #prune({ vips }: Group, { state, hosts }: Snapshot): void {
     const now = this.#deps.clock.now();
     for (const address of this.#history.keys())
@@ -191,7 +204,10 @@ export class Sampler {
     });
   }
 
-  /** The VIPs that are new on their holder, and the unanswered one that has waited longest. */
+  /**
+   * Returns the VIPs that have not been probed on their present holder yet. Of the VIPs that did
+   * not answer earlier, it adds the one whose retry is most overdue.
+   */
   #untried(held: readonly ProbedVip[]): ProbedVip[] {
     const fresh: ProbedVip[] = [];
     let overdue: ProbedVip[] = [];
@@ -208,8 +224,10 @@ export class Sampler {
   }
 
   /**
-   * Each member is probed for one working VIP, which is one of its own if it holds any, for one
-   * spread VIP that it serves, and for those that it has failed, so that it can recover.
+   * Returns this round's probes of the members. Each member is probed for:
+   * - one VIP that is known to work, which is one that the member holds if it holds any
+   * - one VIP whose connections are spread to the member
+   * - VIPs for which it has failed before, so that its recovery is noticed
    */
   #memberProbes({ group, snapshot, working }: Round): Probe[] {
     const byHolder = Map.groupBy(working, ({ holder }) => holder);
@@ -231,7 +249,10 @@ export class Sampler {
     });
   }
 
-  /** Uses the VIP that each holder has had longest, which is the least likely to be moving. */
+  /**
+   * Returns this round's ARP or NDP probes. For each holder, it uses the VIP that the holder has
+   * had longest, because that VIP is the least likely to be moving.
+   */
   #arpProbes(held: readonly ProbedVip[]): Probe[] {
     const oldest = new Map<NodeId, ProbedVip>();
     for (const vip of held) oldest.set(vip.holder ?? '', vip);
@@ -289,7 +310,8 @@ export class Sampler {
 
   /**
    * Compares and cross-checks the silent VIPs, which are steps 2 and 3 at the top of this file. A
-   * failure is not recorded if the member can no longer hold the VIP by then.
+   * member's failure is not recorded if, when the probes end, the member is no longer eligible to
+   * hold that VIP.
    */
   async #investigate(round: Round, vips: readonly ProbedVip[]): Promise<void> {
     const first = await Promise.all(vips.map((vip) => this.#compare(round, vip)));
@@ -318,7 +340,10 @@ export class Sampler {
     }
   }
 
-  /** Further VIPs, which show whether the suspects fail for one namespace or for all. */
+  /**
+   * Chooses further VIPs for which to probe the suspected members, to show whether they fail for
+   * one namespace or for all.
+   */
   #crossChecks(
     { group, snapshot, working }: Round,
     suspectIds: ReadonlySet<NodeId>,
@@ -353,8 +378,9 @@ export class Sampler {
     );
     this.#notePasses(round, results);
     if (!results.some(passes)) await this.#noteMiss(snapshot, vip, results);
-    // Two members that probe each other send from different addresses. Their results are comparable
-    // only for a `Cluster` Service, whose pods never see the prober's address.
+    // With only two members, each probes the other, so the two probes have different source
+    // addresses. A pod could answer one address and not the other. So the results are compared only
+    // for a `Cluster` Service, whose pods never see the prober's address.
     const isPair =
       probers.ids.length === 2 &&
       vip.localMembers === null &&
@@ -365,7 +391,10 @@ export class Sampler {
     return { vip, suspects };
   }
 
-  /** No member has answered, so none is to blame. Retries with backoff, then reports the VIP. */
+  /**
+   * Handles a VIP for which no member has answered, so that no single member is to blame. The VIP
+   * is tried again with backoff, and reported as silent if that keeps failing.
+   */
   async #noteMiss({ state }: Snapshot, vip: ProbedVip, results: readonly Result[]): Promise<void> {
     const { clock, shouldAnswer } = this.#deps;
     const { address, assignedAt } = vip;
@@ -373,9 +402,9 @@ export class Sampler {
     const retryAt = clock.now() + Math.min(MAX_RETRY_MS, (misses - 1) * 500);
     this.#history.set(address, { assignedAt, misses, retryAt });
     if (misses < MISSES_TO_REPORT) return;
-    // Normally a VIP is reported only if a probe was sent and went unanswered. But if no member is
-    // a Node or has ever had a service proxy, the VIP cannot work, even where no probe could be
-    // sent.
+    // Normally a VIP is reported as silent only if a probe was sent and went unanswered. The
+    // exception is a cluster in which no member is a Kubernetes Node, and none has ever had a
+    // service proxy. The VIP cannot work there, so it is reported even if no probe could be sent.
     const isOutside = state.services?.nodeIds.length === 0 && !hasSeenProxy(state);
     const isSilent =
       (isOutside || results.some(({ outcome }) => outcome === 'silent')) &&

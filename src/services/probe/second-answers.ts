@@ -1,8 +1,9 @@
 /**
- * Notices a program on another member's host, such as a leftover load balancer, that also answers
- * for a Service VIP which this host holds. Such a program need not announce anything, so the holder
- * sends an ARP or NDP probe for each VIP in turn. The program's replies have that member's MAC, as
- * a former holder's would. They differ only in that they do not stop.
+ * Notices if a program on another member's host, such as a leftover load balancer, also answers for
+ * a Service VIP that this host holds. Such a program need not announce anything, so the holder
+ * looks for it by sending an ARP or NDP probe for each VIP in turn. A single reply from another
+ * member's MAC proves nothing, because a former holder may still answer for a moment. The program
+ * is recognized because its replies do not stop.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
@@ -23,14 +24,15 @@ const ROUND_MS: Millis = 5_000;
  */
 const ROUNDS_PER_SWEEP = 6;
 /**
- * Up to this many VIPs are all probed in the same round, so that most rounds have nothing to do.
+ * If this host holds no more VIPs than this, all are probed in the same round. The other rounds
+ * then have nothing to do.
  */
 const MIN_BATCH = 8;
 /** How long a probe waits for replies. Later replies count too, but are polled for less often. */
 const WAIT_MS: Millis = 2;
 /**
- * A former holder can keep a VIP this long after its grant has ended; see
- * docs/design/without-quorum.md.
+ * A former holder can go on answering for a VIP for this long after its grant has ended, so replies
+ * within this time prove no conflict. See docs/design/without-quorum.md.
  */
 const OVERLAP_MS: Millis = 10_000;
 const MAX_MISSES = 2;
@@ -45,11 +47,14 @@ export interface SecondAnswersDeps {
   readonly places: () => Pick<PoolInterfaces, 'place' | 'linkLocals'>;
   readonly held: () => readonly string[];
   readonly isGranted: () => boolean;
-  /** Whether kube-proxy makes this node, and so presumably all, answer ARP for every VIP. */
+  /**
+   * Whether kube-proxy makes this node answer ARP for every Service VIP. The other nodes presumably
+   * do the same then, so their replies would prove nothing.
+   */
   readonly lacksStrictArp: (link: string) => boolean;
 }
 
-/** One VIP for which a member's host answers. */
+/** A VIP of this host for which another member's host also answers. */
 interface Suspect {
   readonly address: string;
   readonly mac: string;
@@ -106,8 +111,9 @@ export class SecondAnswers {
 
   async #round(): Promise<void> {
     const round = ++this.#rounds;
-    // A new VIP waits for a round, so that its announcements need not share the rate limit on ARP
-    // and NDP with this probe.
+    // A VIP that this host has just claimed is first probed in the next round. Its announcements
+    // are being sent now, and should not compete with the probe for the agent's rate limit on ARP
+    // and NDP packets.
     this.#dueIn = new Map(this.#watched().map((it) => [it, this.#dueIn.get(it) ?? round + 1]));
     for (const [name, { address, misses }] of this.#suspects)
       if (misses >= MAX_MISSES || !this.#dueIn.has(address)) this.#suspects.delete(name);
@@ -131,8 +137,9 @@ export class SecondAnswers {
   }
 
   /**
-   * The VIPs for which only this host may answer. There are none while it lacks a grant, because a
-   * reply to its probe would then make it give the VIP up.
+   * Returns the VIPs to probe, which are those for which only this host may answer. While this host
+   * has no grant from the leader, none are probed. Without a grant, it gives up a VIP for which
+   * another host answers, so its own probe could make it lose the VIP.
    */
   #watched(): readonly string[] {
     const { state, selfId, held, isGranted } = this.#deps;
@@ -149,7 +156,8 @@ export class SecondAnswers {
   async #probe(name: string | null, addresses: readonly string[], isIpv6: boolean): Promise<void> {
     const { clock, link, places, lacksStrictArp } = this.#deps;
     const startedAt = clock.now();
-    // MetalLB ignores an IPv6 neighbor solicitation that has no source address.
+    // An IPv6 probe needs this host's link-local address as its source, because MetalLB ignores a
+    // neighbor solicitation that has no source address.
     const source = isIpv6 ? places().linkLocals.get(name ?? '') : undefined;
     let done = addresses;
     if (name !== null && (isIpv6 || !lacksStrictArp(name))) {
@@ -163,7 +171,8 @@ export class SecondAnswers {
       });
       done = [...answers.keys()];
     }
-    // VIPs that fit in one batch become due together, whenever each was claimed.
+    // If all VIPs fit into one batch, schedule their next probes for the same round, even if they
+    // were claimed at different times.
     const offset = this.#dueIn.size <= MIN_BATCH ? this.#rounds % ROUNDS_PER_SWEEP : 0;
     const nextSweep = this.#rounds - offset + ROUNDS_PER_SWEEP;
     for (const address of done) if (this.#dueIn.has(address)) this.#dueIn.set(address, nextSweep);

@@ -1,6 +1,7 @@
 /**
  * The agent's side of the Service probe, which sends SYNs for Service VIPs through each node as a
- * client would. This has the operations that members call, and runs the monitor on the leader.
+ * client would. This file implements the probe operations that other members call. On the leader,
+ * it also runs the monitor, which schedules the probes.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { type Millis, within } from '../../base/clock.ts';
@@ -35,10 +36,16 @@ import { Prober, type ProberDeps } from './prober.ts';
 import { SecondAnswers, type SecondAnswersDeps } from './second-answers.ts';
 
 const REPLY_TIMEOUT_MS: Millis = 2_000;
-/** This is long because the probes may have to wait for the rate limit on ARP and NDP. */
+/**
+ * How long another member has to report who answers for a list of addresses. The time is long
+ * because its probes may have to wait for its rate limit on ARP and NDP packets.
+ */
 const ANSWERS_TIMEOUT_MS: Millis = 10_000;
 const STATUS_TIMEOUT_MS: Millis = 4_000;
-/** Checks are limited because any member may ask for one, and each check sends packets. */
+/**
+ * How many runs of `holdfast service check` may be in progress at once. There is a limit because
+ * any member may ask for a check, and each check sends packets.
+ */
 const MAX_CONCURRENT_CHECKS = 4;
 const macPattern = /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/;
 
@@ -64,8 +71,8 @@ export class ServiceProbes implements ServiceProbeOperations {
   #unsubscribe: (() => void) | null = null;
   #checks = 0;
   /**
-   * The member that last probed addresses on a link that this one lacks. It is asked first next
-   * time.
+   * Addresses on a link that this host is not attached to are probed by another member. This is the
+   * member that did so last time, and it is asked first next time.
    */
   #lastHelper: NodeId | null = null;
 
@@ -114,7 +121,10 @@ export class ServiceProbes implements ServiceProbeOperations {
     };
   }
 
-  /** Which host answers for each address. Other members probe links that this one lacks. */
+  /**
+   * Finds out which host answers ARP or NDP for each address. If this host is not attached to an
+   * address's link, it asks other members to probe the address.
+   */
   async findAnswers(addresses: readonly string[]): Promise<readonly AddressReply[]> {
     const { clock, node, operationsOf } = this.#deps;
     const { state, selfId } = node.view();

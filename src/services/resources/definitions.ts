@@ -1,4 +1,7 @@
-/** The CustomResourceDefinitions. `make docs` generates their `spec` schemas from the spec's. */
+/**
+ * The CustomResourceDefinitions of AddressPool and BGPPeer. `make docs` generates the schemas of
+ * their `spec` fields from the schema of Holdfast's own configuration, the spec document.
+ */
 import { specSchemas } from './gen/schemas.ts';
 import { type Kind, plurals, resourceGroup, resourceVersion } from './kinds.ts';
 
@@ -108,7 +111,8 @@ function definition(
     schema: { openAPIV3Schema },
   };
   const plural = plurals[kind];
-  // A copy without shared objects, which YAML would print as aliases.
+  // Return a deep copy in which no object appears twice, because YAML would print a repeated object
+  // as an alias.
   return JSON.parse(
     JSON.stringify({
       apiVersion: 'apiextensions.k8s.io/v1',

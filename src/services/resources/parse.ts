@@ -1,4 +1,7 @@
-/** Validates the `spec` of a resource with the parser of the spec document. Pure. */
+/**
+ * Validates the `spec` field of an AddressPool or BGPPeer, with the same parser that validates
+ * Holdfast's own configuration, the spec document. Pure.
+ */
 import * as z from 'zod';
 import { OperatingError } from '../../base/errors.ts';
 import { parseSpecDocument } from '../../cluster/spec/parse.ts';
@@ -30,7 +33,8 @@ export function parsePool({ name, spec }: Source, peers: readonly BgpPeerSpec[])
 
 export function parsePeer({ name, spec }: Source): Parsed<BgpPeerSpec> {
   const { passwordSecret, ...fields } = spec;
-  // A resource must not make the hosts read their files.
+  // Refuse `passwordFile`. Whoever can create a Kubernetes resource must not be able to make the
+  // agents read a file on their hosts.
   if ('passwordFile' in fields) return { problem: 'spec.passwordFile: use passwordSecret' };
   const parsed = parse({ bgp: { peers: [{ ...fields, name }] } }, ({ bgp }) => bgp?.peers[0]);
   if (passwordSecret === undefined || 'problem' in parsed) return parsed;
@@ -40,8 +44,9 @@ export function parsePeer({ name, spec }: Source): Parsed<BgpPeerSpec> {
 }
 
 /**
- * A stand-in for a BGP peer, so that a pool's reference to it can be validated. It has the peer's
- * name and address. Its other fields are valid, and cannot collide with another stand-in's.
+ * Returns a stand-in for a BGP peer, so that a pool's reference to the peer can be validated. The
+ * stand-in has the real peer's name and address. Its other fields are dummy values, chosen so that
+ * they are valid and no two stand-ins conflict.
  */
 function referenceTo({ name, address }: BgpPeerSpec, at: number): object {
   return { ...(name && { name }), address, peerAs: 1, localAs: 1, hosts: [`host${at}`] };

@@ -1,7 +1,7 @@
 /**
  * Decides which version of each AddressPool and BGPPeer takes effect. A new version is refused if
- * it is invalid or conflicts with another pool or peer. The version in the replicated state then
- * stays. Pure.
+ * it is invalid, or conflicts with another pool or peer. The previous version, which is in the
+ * replicated state, then stays in effect. Pure.
  */
 
 import { sameData } from '../../base/same-data.ts';
@@ -37,7 +37,10 @@ export interface PlanInput {
   readonly peers: readonly ResourceObject[];
   readonly current: Resources;
   readonly taken: Taken;
-  /** The state format of the oldest member; by default, no setting is too new. */
+  /**
+   * The newest version of the replicated state's format that all members support. Settings that
+   * need a newer version are refused. If this is absent, all settings are accepted.
+   */
   readonly format?: number;
   /** The pools whose addresses Services use. Such a pool stays after its AddressPool is deleted. */
   readonly usedPools?: readonly string[];
@@ -121,7 +124,10 @@ interface Rules<T> {
   readonly refusal: (item: T, others: readonly T[]) => Refusal | null;
 }
 
-/** The result is in the order of creation, which is also the order in which pools are tried. */
+/**
+ * Decides which version of each object takes effect. The result is sorted by the objects' creation
+ * time, because pools are tried in that order.
+ */
 function admit<T extends { readonly name?: string }>(
   objects: readonly ResourceObject[],
   current: readonly T[],
@@ -145,7 +151,8 @@ function admit<T extends { readonly name?: string }>(
       item,
       [...items].flatMap(([other, each]) => (other === name ? [] : [each])),
     );
-  // First try all edits at once, so that two pools can exchange addresses.
+  // First try to accept all edits at once. Two pools that exchange addresses need that, because
+  // either edit alone would conflict with the other pool.
   const edited = new Map([...active].map(([name, last]) => [name, wanted.get(name) ?? last]));
   if ([...edited].every(([name, it]) => !wanted.has(name) || !refusalAmong(edited, name, it))) {
     for (const [name, item] of edited) {
@@ -153,8 +160,9 @@ function admit<T extends { readonly name?: string }>(
       wanted.delete(name);
     }
   }
-  // Then accept the remaining changes one by one, unless they conflict with what is in effect.
-  // Repeat that, because an accepted edit may make room for another.
+  // Then go through the remaining changes one by one, and accept each that does not conflict with
+  // what is in effect. Repeat until no more are accepted, because an accepted edit may resolve
+  // another's conflict.
   for (let pending = Number.POSITIVE_INFINITY; wanted.size < pending; ) {
     pending = wanted.size;
     for (const [name, item] of wanted) {

@@ -12,7 +12,10 @@ export interface Condition {
   readonly lastTransitionTime?: string;
 }
 
-/** An undefined count is removed from the resource. */
+/**
+ * The status to write into a resource. If a count is undefined here, that field is removed from the
+ * resource's status.
+ */
 export interface ResourceStatus {
   readonly observedGeneration?: number;
   readonly used?: number | undefined;
