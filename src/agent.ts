@@ -37,11 +37,15 @@ import { openLogStorage } from './storage/log-storage.ts';
 import { notifyLbOfMoves } from './vip/agent/lb-notifier.ts';
 import { QuietPeriod } from './vip/agent/quiet-period.ts';
 
-/** How long to wait for a `status` command that has the data directory open. */
+/**
+ * A `status` command locks the data directory while it reads it. A starting agent waits this long
+ * for that lock.
+ */
 const LOCK_WAIT_MS = 2_000;
 /**
- * How long the startup counts as lasting. By then the peers are connected, the worker processes
- * run, and the startup's garbage has been collected.
+ * This long after its start, the agent requests real-time priority and begins to watch for
+ * event-loop lag. By then the peers are connected, the worker processes run, and the startup's
+ * garbage has been collected.
  */
 const STARTING_MS = 1_500;
 /**
@@ -50,8 +54,9 @@ const STARTING_MS = 1_500;
  */
 const RECEIVE_AFTER_MS = 100;
 /**
- * How long after releasing a VIP the agent tells its load balancer. The load balancer then closes
- * the VIP's connections, and closing thousands of them occupies a CPU for a while.
+ * How long after releasing a VIP the agent tells its load balancer, which then closes the VIP's
+ * connections. Closing thousands of them occupies a CPU for a while, so the delay lets the VIP's
+ * move go first.
  */
 const RELEASE_AFTER_MS = 200;
 /**
@@ -190,10 +195,11 @@ class Agent {
   #begin(): void {
     const c = this.#components;
     const { notifier } = c.deps;
-    // The member starts first, for two reasons. Its listeners are then called first, so the VIP
-    // follows a change before other components see it. And until it has started, the node's state
-    // is stale: a component that applied that state would undo the rules that the previous agent
-    // has left.
+    // `member`, which runs the Raft node, starts before the other components, for two reasons.
+    // First, its listeners are then called first, so the VIP is claimed or released before other
+    // components react to a change. Second, the node's state is outdated until the node has
+    // started. A component that applied that state would undo the kernel rules that the previous
+    // agent has left.
     c.member.start();
     c.standby.start();
     c.node.onView((view) => c.addresses.viewChanged(view));
@@ -239,8 +245,9 @@ class Agent {
   }
 
   /**
-   * Requests real-time priority. This waits until the startup is over or this node campaigns, so
-   * that the startup does not take the CPU from other processes on this host.
+   * Requests real-time priority. It is called only when the startup is over, or earlier if this
+   * node stands for election. With that priority, the startup would take the CPU from other
+   * processes on this host.
    */
   #raisePriority(): void {
     const c = this.#components;
@@ -280,9 +287,10 @@ class Agent {
     c.member.stopMonitoring();
     c.frontends.stop();
     await attempt(log, 'routing', () => c.routing.leave());
-    // The Service VIPs move away first. This host then forwards their clients' packets for a moment
-    // (`linger`). A sole voter does that before its node stops, because no other member would take
-    // over as leader.
+    // The Service VIPs move away first. For a moment, this host then forwards the packets that
+    // clients still send to it (`linger`). Normally that step follows below, after the Raft node
+    // has stopped. A sole voter takes it here, while it still leads, because no other member would
+    // take over as leader.
     await attempt(log, 'grants', () => c.member.grants.leave(() => c.member.serviceVips.linger()));
     await attempt(log, 'node', () => c.node.stop());
     c.addresses.stop();
@@ -293,10 +301,11 @@ class Agent {
     await attempt(log, 'services', () => c.member.serviceVips.stop());
     await attempt(log, 'routes', () => c.routing.stop());
     await attempt(log, 'lb', () => c.lb.stop(DRAIN_MS));
-    // The RPC server closes late, because the peers try to reconnect at once, which would slow down
-    // the next leader.
+    // The RPC server closes late. When it closes, the peers try to reconnect at once, and that work
+    // would slow down the next leader while it takes over.
     await attempt(log, 'rpc', () => c.rpc.close());
-    // Late, because removing the fence is slow and a closed fence does no harm.
+    // The fence is removed late, because removing it is slow. Until then it only blocks VIPs that
+    // this host has already released, which does no harm.
     await attempt(log, 'fence', () => c.vips.stop());
     await attempt(log, 'standby', () => c.standby.stop());
     await attempt(log, 'http', () => c.http.stop());
@@ -308,8 +317,8 @@ class Agent {
   }
 
   /**
-   * Logs slow turns of the event loop. A turn may take as long as the lease minus the agent's
-   * safety margin before it costs the VIP.
+   * Logs slow turns of the event loop. If a turn takes longer than the lease minus the agent's
+   * safety margin, the lease is not renewed in time, and this host loses the VIP.
    */
   #watchLoop(): { close(): void } {
     const c = this.#components;

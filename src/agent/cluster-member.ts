@@ -34,7 +34,10 @@ export interface ClusterMemberDeps
     Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;
-  /** Replaces {@link ClusterMember.serviceVips} as the holder of grants, for simulations. */
+  /**
+   * In simulations, this object receives the leader's grants for Service VIPs, instead of {@link
+   * ClusterMember.serviceVips}.
+   */
   readonly grantHolder?: GrantHolder;
   readonly connectingIds?: () => readonly string[];
   readonly refusingIds?: () => readonly string[];
@@ -45,7 +48,10 @@ export interface ClusterMemberDeps
   readonly onHostChange?: () => void;
   /** Calls back after this event-loop turn, before further input is handled. */
   readonly afterTurn: (callback: () => void) => void;
-  /** Runs the reaction to an ARP or NDP reply. By default, an exception ends the process. */
+  /**
+   * Wraps the code that reacts to an ARP or NDP reply, so that its exceptions can be caught.
+   * Without a wrapper, such an exception ends the process.
+   */
   readonly guarded?: (act: () => void) => void;
 }
 
@@ -62,7 +68,7 @@ export class ClusterMember {
   #queuedCheck: Timer | null = null;
   #queuedNotify: Timer | null = null;
 
-  /** Starts nothing. */
+  /** Only creates the member's parts. Nothing runs until `start` is called. */
   constructor(deps: ClusterMemberDeps) {
     const { clock, balance, onLease, onHostChange, guarded = (act) => act() } = deps;
     this.#deps = deps;
@@ -175,16 +181,17 @@ export class ClusterMember {
     this.node.onView((view) => this.unreached.viewChanged(view));
     this.node.onView(() => this.grants.update());
     table.watch(() => {
-      // Many VIPs are added and removed in batches, and the kernel reports each batch as a change.
-      // The check is therefore postponed instead of run for each batch.
+      // If this host has many VIPs, it adds and removes them in batches, and the kernel reports
+      // each batch as a change. The check of the host's interfaces is then postponed, so that it
+      // does not run once for each batch.
       if (this.vips.carried().length > MANY_VIPS) this.#hostCheck.actLater();
       else this.#hostCheck.act();
     });
     this.vips.vip.onChange(() => this.#hostCheck.begin());
     this.node.onView(({ role }) => {
-      // A candidate probes whether another host already answers for the VIPs. It does so just after
-      // this turn's vote requests have been sent, so as not to delay them. If it probed any later,
-      // a sole voter would win and claim the VIPs before it has probed.
+      // A candidate probes whether another host already answers for the VIPs. The probe is sent
+      // right after this turn of the event loop. Any earlier, it would delay the vote requests. Any
+      // later, a sole voter would already have won and claimed the VIPs.
       const campaigns = role === 'pre-candidate' || role === 'candidate';
       if (campaigns) afterTurn(() => this.vips.probeForConflicts());
     });
@@ -192,7 +199,7 @@ export class ClusterMember {
     this.#duties.finishBalancing();
   }
 
-  /** A BGP session, the route process or the uplinks have changed. */
+  /** Call this when a BGP session, the process that announces routes, or an uplink has changed. */
   routingChanged(): void {
     this.#hostCheck.act();
   }

@@ -75,8 +75,8 @@ export interface FactSources {
   /** This host's last probe of a VIP that another host holds; null if there is none. */
   readonly observed: (address: string) => OwnObservation | null;
   /**
-   * Set if this host has given the VIPs up because other members could not reach them here. Returns
-   * the reason, or null.
+   * Returns why this host has given up the VIPs, if it did so because other members could not reach
+   * the VIPs on this host. Otherwise it returns null.
    */
   readonly unreached?: () => string | null;
   readonly availability: () => Pick<Availability, 'of' | 'shares'>;
@@ -203,7 +203,8 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
-  // A VIP that has no DHCP lease must still appear in the metrics, or no alert would fire for it.
+  // A VIP that should get its address by DHCP, but has no DHCP lease, must still appear in the
+  // metrics. Otherwise no alert would fire for it.
   const unleased = unleasedVips(view.state).map((address) => ({
     address,
     heldHere: false,
@@ -236,8 +237,9 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     awaitsFirstServer: from.awaitsFirstServer(),
     vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({
       address,
-      // Several members hold an ECMP VIP at once, but only the leader reports it as held. A sum
-      // above 1 over all members thus always means that a VIP wrongly has two holders.
+      // Several members hold an ECMP VIP at once, but only the leader reports it as held. So if the
+      // sum of this metric over all members exceeds 1, that always means that a VIP wrongly has two
+      // holders.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
       isReached: observers.get(address)?.[from.name] ?? null,
@@ -278,7 +280,9 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   };
 }
 
-/** The same status as the CLI's, so that metrics and `status` agree. */
+/**
+ * Builds the status with the code that `holdfast status` uses, so that the metrics agree with it.
+ */
 function statusHere(from: FactSources, local: LocalFacts): StatusDocument {
   const { node, clock } = from;
   return statusWithoutFrontends({

@@ -55,8 +55,9 @@ export class Guards {
   readonly gate: ChosenFence['gate'];
   readonly steering: Steering;
   /**
-   * The eBPF map in which the proxy processes register their listening sockets. Null if the kernel
-   * finds those sockets by their port instead.
+   * The eBPF map in which the load balancer's proxy processes register their listening sockets, so
+   * that the kernel can pass connections to them. Null if the kernel finds those sockets by their
+   * port instead.
    */
   readonly listeners: Fd | null;
   readonly #deps: GuardDeps;

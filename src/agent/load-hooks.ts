@@ -21,8 +21,10 @@ function followServiceVips(hooks: Hooks, { node, serviceVips }: ClusterMember): 
   serviceVips.onChange(({ address, held }) =>
     note(address, held ? epochOf(node.view(), address) : null),
   );
-  // A VIP's epoch (see `epochOf`) can change while the VIP stays on this host: its pool can enter
-  // or leave ECMP mode, or the leader can assign a VIP that this host had adopted without a quorum.
+  // Hooks are told a VIP's *epoch*, a number that identifies its assignment (see `epochOf`).
+  // Changes of the state are watched, because the epoch can change while the VIP stays on this
+  // host. For example, its pool enters or leaves ECMP mode, or the leader assigns a VIP that this
+  // host had adopted without a quorum.
   let { state } = node.view();
   node.onView((view) => {
     if (view.state === state) return;

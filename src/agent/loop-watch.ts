@@ -1,6 +1,6 @@
 /**
- * Logs event-loop lag that endangers the lease. A lagging agent loses the VIP to its own fence, and
- * only this host can show why.
+ * Logs event-loop lag that endangers the lease. If the agent renews the lease too late, the fence
+ * blocks the VIP. The other members cannot see that lag was the cause, so this host logs it.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../base/clock.ts';
 import type { Logger } from '../base/log.ts';

@@ -12,7 +12,10 @@ export interface Alarm<Code extends string> {
   readonly remedy?: string | undefined;
 }
 
-/** For an error that was stored as one line: its message, a semicolon, and its hint. */
+/**
+ * Turns an error that was stored as the line `MESSAGE; HINT` into an alarm. The hint becomes the
+ * remedy.
+ */
 export function alarmFromLine<Code extends string>(code: Code, line: string): Alarm<Code> {
   const [message = '', ...hint] = line.split('; ');
   return { code, message, ...(hint.length > 0 && { remedy: hint.join('; ') }) };

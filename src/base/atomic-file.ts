@@ -7,7 +7,10 @@ import { open, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 export interface AtomicWriteOptions {
-  /** What is synced; the file by default. Only `directory` makes the rename itself durable. */
+  /**
+   * What is flushed to disk with fsync. The default is `file`, the new content. With `directory`,
+   * the rename is flushed too, so that a power failure cannot bring the old file back.
+   */
   readonly sync?: 'nothing' | 'file' | 'directory';
   readonly draft?: string;
 }

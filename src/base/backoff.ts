@@ -14,7 +14,10 @@ export class Backoff {
   readonly #random: Prng | undefined;
   #delayMs: Millis;
 
-  /** With `random`, {@link next} shortens each delay by up to a quarter, so peers spread out. */
+  /**
+   * With `random`, {@link next} shortens each delay by up to a quarter, so that several hosts do
+   * not all retry at the same moment.
+   */
   constructor(options: BackoffOptions, random?: Prng) {
     this.#options = options;
     this.#random = random;

@@ -13,15 +13,19 @@ export interface Timer {
 }
 
 export interface Clock {
-  /** The current instant, read on each call. The lease must never use a cached loop time. */
+  /**
+   * The current instant, read afresh on each call. A time that the event loop has cached would be
+   * too early, so an expired lease could seem valid.
+   */
   now(): Millis;
   /**
    * Wall-clock time in ms since 1970, for display and certificates only; never compared with `now`.
    */
   wallNow(): Millis;
   /**
-   * Runs `callback` once, `delayMs` from now or later. Time that the present turn of the event loop
-   * has taken so far may count as a part of it.
+   * Runs `callback` once, after `delayMs` or later. The delay may be counted from the start of the
+   * current turn of the event loop. If that turn has been long, the callback can therefore run less
+   * than `delayMs` after this call.
    */
   after(delayMs: Millis, callback: () => void): Timer;
 }

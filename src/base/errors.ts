@@ -47,7 +47,8 @@ export function errorCode(error: unknown): string | undefined {
 /** A one-line description of whatever was thrown. */
 export function describeError(error: unknown): string {
   if (error instanceof OperatingError) return error.line;
-  // Node.js appends advice about its own flags to some TLS errors, which no operator can follow.
+  // Node.js appends advice to some TLS errors, to run it with `--use-system-ca`. The advice is cut
+  // off, because an operator of Holdfast cannot follow it.
   if (error instanceof Error) return error.message.replace(/; [^;]*--use-system-ca.*/s, '');
   return String(error);
 }

@@ -1,7 +1,7 @@
 /**
- * IP addresses as text and as bytes: a total codec with one canonical text per address (RFC 5952
- * for IPv6), so that two texts are the same address exactly when they are equal. No zones, no
- * prefixes.
+ * Converts IP addresses between text and bytes. Invalid text gives null, and never an exception.
+ * Each address has one canonical text (RFC 5952 for IPv6), so canonical texts can be compared as
+ * strings. An address here has no zone (`%eth0`) and no prefix length (`/24`).
  */
 
 export type IpFamily = 4 | 6;
@@ -162,7 +162,10 @@ function parseIpv6(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** The 16-bit words of one side of `::`; the last may be an IPv4 tail where `mayEndInIpv4`. */
+/**
+ * Parses the text on one side of an IPv6 address's `::` into 16-bit words. With `mayEndInIpv4`, the
+ * text may end in a dotted IPv4 address.
+ */
 function words(text: string, mayEndInIpv4: boolean): number[] | null {
   if (text === '') return [];
   const parts = text.split(':');

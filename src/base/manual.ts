@@ -1,8 +1,9 @@
 /** Where a message sends its reader for a page of the manual. */
 
 /**
- * The packages, the archive and `make install` put the manual below the program's prefix. For
- * other installations, this is the page's path in the sources.
+ * The path of a page of the manual on this host. The packages, the archive and `make install` put
+ * the manual below the program's installation prefix, such as /usr. For any other installation,
+ * this returns the page's path in the source tree.
  *
  * @param page such as `recipes/k3s.md`
  */

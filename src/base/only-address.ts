@@ -5,15 +5,17 @@
 import { ipFamily, isLinkLocal6 } from './ip.ts';
 
 /**
- * A member that finds a Service's address on one of its interfaces tells the leader the arguments
- * with which `ip address del` would remove it. If it is the interface's only address, the member
- * sends this word instead.
+ * A member that finds a Service's address already configured on one of its interfaces reports that
+ * to the leader. The report normally has the arguments with which `ip address del` would remove the
+ * address. If the interface has no other address, the report has this word instead, so that no
+ * remedy suggests the deletion.
  */
 export const ONLY_ADDRESS = 'only';
 
 /**
  * Whether deleting `address` would leave the link without an address of that family, which could
- * end the operator's SSH session. A link-local IPv6 address is no substitute, and neither is a VIP.
+ * end the operator's SSH session. Link-local IPv6 addresses and VIPs do not count as remaining
+ * addresses.
  */
 export function isOnlyAddress(
   address: string,

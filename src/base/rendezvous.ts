@@ -20,7 +20,7 @@ export function hashOf(text: string): number {
   return mixed(hash);
 }
 
-/** MurmurHash3's finalizer: 32 bits, each of which depends on all. */
+/** MurmurHash3's finalizer. Each of the result's 32 bits depends on every bit of the input. */
 function mixed(bits: number): number {
   let hash = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);

@@ -7,15 +7,18 @@
 import type { Millis } from './clock.ts';
 
 /**
- * How long a host may be silent before it is gone. This ends before TCP's retransmission at about 3
- * s.
+ * How long a host may be silent before it is gone. A waiting client retransmits at about 3 s. This
+ * time is a little shorter, so that the retransmission already gets a reset.
  */
 export const SILENCE_GRACE_MS: Millis = 2_500;
-/** How long all other hosts may be silent at once without any of them counting as gone. */
+/**
+ * How long a stall may last. During a stall, a host counts as gone only after this time plus {@link
+ * SILENCE_GRACE_MS}.
+ */
 export const STALL_MS: Millis = 10_000;
 /**
- * How long a host's agent may be missing, which is longer than a restart takes. After this time,
- * the host counts as gone if Kubernetes does not report its Node as ready either.
+ * How long a host may be without a running agent. This is longer than a restart of the agent takes.
+ * After this time, the host counts as gone unless Kubernetes reports its Node as ready.
  */
 export const AGENT_ABSENCE_MS: Millis = 10_000;
 /**
@@ -42,16 +45,16 @@ export class Silence {
   miss(sentAt: Millis, isCutOff: boolean): void {
     this.#firstAt ??= sentAt;
     this.#lastAt = Math.max(this.#lastAt, sentAt);
-    // The grace period starts again after a stall, and only with the second probe that fails. The
-    // first one may have been sent while the stall still lasted.
+    // After a stall, the grace period starts afresh with the second unanswered probe. The first one
+    // does not count, because it may have been sent while the stall still lasted.
     this.#graceFrom = isCutOff || this.#wasCutOff ? null : (this.#graceFrom ?? sentAt);
     this.#wasCutOff = isCutOff;
   }
 
   /**
-   * Records that the host has already been silent for `forMs`, because it has missed heartbeats for
-   * that long. The time is capped, so that the host's kernel can still answer a probe before the
-   * host counts as gone.
+   * Records that the host has already been silent for `forMs`, because its agent has missed
+   * heartbeats for that long. Only the agent may have failed, however. So the recorded time is
+   * capped, which leaves the host's kernel time to answer a probe before the host counts as gone.
    */
   presume(now: Millis, forMs: Millis): void {
     this.miss(now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS), false);

@@ -76,8 +76,8 @@ export function queueSlice(clock: SliceClock, step: () => void): Timer {
 
 /**
  * Like {@link queueSlice}, but begins a rest first. Use it to queue a long step from a turn of the
- * event loop that was itself long. Without a rest between the two, the replies to a heartbeat would
- * wait for both.
+ * event loop that was itself long. Without the rest, replies to a heartbeat would stay unread
+ * during both the long turn and the long step, which delays the lease's renewal.
  */
 export function queueAfterRest(clock: SliceClock, step: () => void): Timer {
   queueOf(clock).beginRest();
@@ -116,7 +116,10 @@ export function afterFullSlices(clock: SliceClock, listener: () => void): void {
   queueOf(clock).onFullSlice(listener);
 }
 
-/** Runs a job in slices. All requests that arrive during a run cause one more run. */
+/**
+ * Runs a job in slices. If the job is requested again while it runs, however many times, it runs
+ * once more afterwards.
+ */
 export class PacedJob {
   readonly #clock: Clock;
   readonly #start: () => Work;
@@ -133,7 +136,7 @@ export class PacedJob {
     if (this.#timer === null) this.#runAfter(REST_MS);
   }
 
-  /** Also abandons the current run. */
+  /** Cancels the next run, and abandons a run that is in progress. */
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = null;
@@ -174,7 +177,8 @@ export function turnClock(): Clock {
 }
 
 /**
- * Gives a call that blocks for 10 ms or more, such as a fork, its own place in the queue of slices.
+ * Queues a call that blocks for 10 ms or more, such as a fork, as if it were a slice. It then does
+ * not share a turn of the event loop with other slow work.
  */
 export function inOwnTurn<T>(start: () => Promise<T>): Promise<T> {
   const started = async (): Promise<T> => start();
@@ -182,9 +186,10 @@ export function inOwnTurn<T>(start: () => Promise<T>): Promise<T> {
 }
 
 /**
- * Lets the event loop turn during a long series of system calls. A thread with real-time priority
- * also sleeps now and then. Before Linux 6.5, that thread's own packets may wait for the kernel
- * thread ksoftirqd, which gets no CPU while the real-time thread runs.
+ * Await this between the calls of a long series of system calls, so that the event loop can run. If
+ * the thread has real-time priority, this also sleeps now and then. The reason is that before Linux
+ * 6.5, the agent's packets may wait for the kernel thread ksoftirqd, which gets no CPU until the
+ * real-time thread sleeps.
  */
 export function nextTurn(): Promise<void> {
   const { clock, isRealTime } = shared;

@@ -43,7 +43,10 @@ function maskAt(byteIndex: number, prefixLength: number): number {
   return 0xff00 >> Math.min(8, Math.max(0, prefixLength - byteIndex * 8));
 }
 
-/** What two subnets or addresses have in common, which is the smaller one or nothing. */
+/**
+ * The intersection of two subnets or addresses. That is the smaller one if the larger contains it,
+ * and otherwise null.
+ */
 export function commonSubnet(left: string, right: string): string | null {
   const [a, b] = [parseSubnet(left), parseSubnet(right)];
   if (a === null || b === null) return null;

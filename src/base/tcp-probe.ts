@@ -11,7 +11,7 @@ export interface TcpTarget {
 }
 
 export type TcpOutcome<Reply> =
-  /** `reply` is null without an exchange, or if that timed out. */
+  /** `reply` is null if the caller asked for no exchange of data, or if the exchange timed out. */
   | { readonly kind: 'connected'; readonly reply: Reply | null }
   | { readonly kind: 'timeout' }
   | { readonly kind: 'error'; readonly code: string };
@@ -34,7 +34,8 @@ export async function probeTcp<Reply = never>(
     const outcome = (await within(clock, timeoutMs, handshake)) ?? { kind: 'timeout' };
     if (outcome.kind !== 'connected' || exchange === undefined) return outcome;
     const reply = exchange(socket);
-    // `within` turns an error into null. The race with `reply` itself passes the error on instead.
+    // `within` supplies the timeout, but would also turn an error of the exchange into null. Racing
+    // it against `reply` itself lets such an error be thrown instead.
     return {
       kind: 'connected',
       reply: await Promise.race([reply, within(clock, timeoutMs, reply)]),

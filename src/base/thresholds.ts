@@ -1,4 +1,7 @@
-/** The sizes from which a configuration counts as large. Below them, no work is deferred. */
+/**
+ * The sizes above which a configuration counts as large. The agent splits up or defers the work for
+ * a large configuration, so that it still renews its lease in time.
+ */
 
 /** Above this many control-plane VIPs, a pass over them gets its own turn of the event loop. */
 export const MANY_VIPS = 32;
@@ -16,10 +19,10 @@ export const MANY_SERVICE_VIPS = 512;
 export const MANY_BACKENDS = 256;
 
 /**
- * Voters run a *standby thread*, which keeps the lease alive while the main thread is busy, once
- * the configuration has this many items. Members, VIPs, pools, frontends, backends and allowed
- * sources all count as items. With fewer, no turn of the event loop comes near the delay that the
- * lease tolerates.
+ * Once the configuration has this many items, each voter runs a *standby thread*, which keeps the
+ * lease alive while the main thread is busy. Members, VIPs, pools, frontends, backends and allowed
+ * sources all count as items. A smaller configuration needs no such thread, because it never keeps
+ * the main thread busy for long enough to endanger the lease.
  */
 export const STANDBY_FROM_ITEMS = 100;
 

@@ -27,7 +27,10 @@ export interface Context {
 /** The exit status of a command that did not throw. */
 export type ExitCode = 0 | 1;
 
-/** What a command file exports: adds the command, whose action yields the exit status. */
+/**
+ * The function that each command's file exports. It adds the command to `program`, with an action
+ * that returns the exit status.
+ */
 export type Register = (program: Command, context: Context, done: Done) => void;
 
 /**

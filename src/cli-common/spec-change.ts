@@ -102,9 +102,9 @@ export async function prepareEdit(
 }
 
 /**
- * Applies a document, and prints the leader's warnings about it. The warnings should appear before
- * the change is made, which takes a dry run first. That is slow for a large spec. All warnings
- * concern BGP, so only a document that mentions BGP gets the dry run.
+ * Applies a spec document, and prints the leader's warnings about it. To print them before the
+ * change is made, it needs a dry run first, which is slow for a large spec. All warnings concern
+ * BGP, so the dry run is skipped unless the document mentions BGP.
  */
 export async function applyWithWarnings(
   { terminal }: Context,

@@ -77,8 +77,8 @@ export function removeVip(address: string): SpecEdit {
 /**
  * Adds a pool. Adding an identical pool again changes nothing.
  *
- * @param defaults settings that a new pool gets unless `pool` has its own. An existing pool counts
- *   as identical even if it differs from them.
+ * @param defaults settings that a new pool gets unless `pool` has its own. They are not applied to
+ *   an existing pool, and are ignored when `pool` is compared with it.
  */
 export function addPool(pool: PoolSpec, defaults: Pick<PoolSpec, 'onQuorumLoss'> = {}): SpecEdit {
   return (spec) => {

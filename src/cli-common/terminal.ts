@@ -88,8 +88,9 @@ interface Outlet {
 }
 
 /**
- * Works around two Node behaviors: writes to a full pipe complete asynchronously, and a short write
- * to a file on a full disk counts as success.
+ * Wraps an output stream so that no failed write goes unnoticed. Node.js would hide two kinds: a
+ * write to a full pipe completes only later, and a partial write to a file on a full disk counts as
+ * a success.
  */
 function outlet(stream: Output): Outlet {
   let failure: string | null = null;

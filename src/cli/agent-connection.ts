@@ -51,7 +51,10 @@ export async function patiently<T>(
   }
 }
 
-/** A permission error does not mean that the file is missing. */
+/**
+ * Whether the file is known not to exist. After a permission error it may exist, so the result is
+ * false.
+ */
 function isMissing(path: string): boolean {
   try {
     lstatSync(path);

@@ -9,7 +9,8 @@ import { chosenCa, type InitRequest } from '../prepare/init.ts';
 
 const POLL_MS: Millis = 250;
 /**
- * After these errors, the new CA has certainly not entered the Raft log, so its key can be deleted.
+ * If the request to start a rotation fails with one of these errors, the new CA has certainly not
+ * entered the Raft log. It will then never be used, so its key can be deleted.
  */
 const refusals: readonly string[] = ['version-too-low', 'bad-request', 'ca-changed'];
 
@@ -96,7 +97,8 @@ async function follow(
   const deadline = clock.now() + timeoutMs;
   let printed = '';
   do {
-    // An election or an agent restart does not interrupt the rotation.
+    // A failed poll is ignored, because the rotation goes on during an election or a restart of the
+    // agent.
     const status = await agent.caStatus().catch(() => null);
     const line = status === null ? 'waiting for the agent and a leader' : progress(status);
     if (line !== printed) printLine(line);

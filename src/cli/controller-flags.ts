@@ -65,7 +65,10 @@ export function flagsOf(options: ControllerOptions): Required<ControllerFlags> {
   };
 }
 
-/** The flags of `connect` that are in effect, and that `next` would return to their defaults. */
+/**
+ * Lists the flags of an earlier `kubernetes connect` that a new one would drop: those that are set
+ * in `active`, and have their defaults in `next`.
+ */
 export function droppedFlags(active: ControllerOptions, next: ControllerOptions): string[] {
   const words = (options: ControllerOptions): readonly (string | false)[] => {
     const flags = flagsOf(options);

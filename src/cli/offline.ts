@@ -28,7 +28,10 @@ interface Disk {
   readonly warnings: readonly string[];
 }
 
-/** Opening the log needs write access, so it fails on a full or read-only disk. */
+/**
+ * The errors of a full or read-only disk. They occur even though the status only reads, because
+ * opening the Raft log needs write access.
+ */
 const unwritable: ReadonlySet<string | undefined> = new Set(['data-unusable', 'data-not-writable']);
 
 /**
@@ -89,8 +92,8 @@ export async function readSpecOffline(paths: Paths): Promise<SpecDocument> {
 }
 
 /**
- * Why the last agent on this host stayed out of the cluster, as when its disk is a copy, and the
- * remedy. Null if it took part.
+ * Why the last agent on this host refused to take part in the cluster, and the remedy. For example,
+ * its disk was copied from another member. Null if it took part.
  */
 export function whyAside(paths: Paths): string | null {
   return asideReason(paths.dataDir);

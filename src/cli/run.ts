@@ -57,7 +57,8 @@ async function runCommand(args: readonly string[], context: Context): Promise<nu
     return exitCode;
   } catch (error) {
     if (error instanceof CommanderError && error.exitCode === 0) return DONE;
-    // Commander has already printed the help in place of an error.
+    // The command line was incomplete, and Commander has already printed the help for it, so no
+    // error message is added.
     if (error instanceof CommanderError && error.code === 'commander.help') return MISUSED;
     if (error instanceof CommanderError || error instanceof UsageError) {
       terminal.err(`holdfast: ${usageLine(error)}; see ${helpFor(args)}\n`);
@@ -83,7 +84,8 @@ async function assemble(args: readonly string[], context: Context, record: Done)
     .configureOutput({
       writeOut: (text) => context.terminal.out(text),
       writeErr: (text) => context.terminal.err(text),
-      // Printed by `runCommand`, in the form of every other error.
+      // Commander's own error output is turned off. `runCommand` prints these errors instead, in
+      // the same form as all others.
       outputError: () => undefined,
     })
     .showSuggestionAfterError(true)

@@ -5,7 +5,10 @@ import { connectionsText } from '../cluster/status/counts.ts';
 import type { ServicesStatus, ServiceVipStatus } from '../cluster/status/document.ts';
 import { servicesSummary } from '../cluster/status/words.ts';
 
-/** The section of `status`, whose length does not depend on the number of Services. */
+/**
+ * The section on Services in `status`. It lists only the first few VIPs, so that it stays short
+ * however many Services there are.
+ */
 export function servicesText(services: ServicesStatus): string {
   const { vips, vipCount } = services;
   const omitted = vipCount - vips.length;
@@ -16,7 +19,10 @@ export function servicesText(services: ServicesStatus): string {
   ].join('');
 }
 
-/** The nodes of the spread VIPs, after an empty line; nothing if there are none. */
+/**
+ * A table of the nodes that share the connections of each VIP with the option `spread`. It begins
+ * with an empty line. The text is empty if there is no such VIP.
+ */
 export function spreadTable(vips: readonly ServiceVipStatus[]): string {
   const rows = vips.flatMap(({ address, spread = [] }) =>
     spread.map((it) => [address, it.name, `${it.endpoints}`, connectionsText(it), it.reason]),

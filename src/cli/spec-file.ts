@@ -71,8 +71,9 @@ function refuseEmpty(text: string, name: string): void {
 
 /**
  * Refuses a file with far too many entries before it is parsed, because parsing takes seconds for
- * ten thousand entries. It counts the keys `name` and `address` in the text. The cluster, each
- * frontend and each pool has a name. Each VIP, static backend and BGP peer has an address.
+ * ten thousand entries. The entries are estimated by counting two keys in the raw text: `name`,
+ * which the cluster, each frontend and each pool has, and `address`, which each VIP, static backend
+ * and BGP peer has.
  */
 function refuseExcess(text: string, name: string): void {
   const written = text.replace(/^[^\S\n]*#.*$/gm, '');
@@ -145,7 +146,10 @@ function strangeLetters(text: string): Mistake[] {
   });
 }
 
-/** The common cause of several mistakes if there is one, else the mistakes in line order. */
+/**
+ * Chooses the mistakes to report. If they have a common cause, such as a template placeholder that
+ * was not filled in, only that cause is returned. Otherwise all are returned, in line order.
+ */
 function causes(text: string, mistakes: readonly Mistake[]): readonly Mistake[] {
   for (const [index, line] of text.split('\n').entries()) {
     const [left] = /\{\{.{0,200}?\}\}|\{%.{0,200}?%\}/.exec(line.replace(lineComment, '')) ?? [];

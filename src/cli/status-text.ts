@@ -156,7 +156,10 @@ function holderText({ holder, ecmp }: VipStatus): string {
   return holder !== null && ecmp ? 'all ready members' : (holder ?? '');
 }
 
-/** Members that reach the VIP, and in capitals those that do not. */
+/**
+ * Lists the members that have probed the VIP. Those that could not reach it are marked in capital
+ * letters.
+ */
 function reachedBy({ observedBy }: VipStatus): string {
   const all = Object.entries(observedBy);
   const names = all.flatMap(([name, reached]) => {

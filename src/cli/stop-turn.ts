@@ -27,7 +27,8 @@ export async function requestTurn(agent: Operations, name: string): Promise<Verd
     return await agent.requestStopTurn({ name });
   } catch (error) {
     if (errorCode(error) !== 'not-supported') throw error;
-    // A leader before 0.5.0 gives out no turns. The member may then stop if all members answer.
+    // A leader that runs a release before 0.5.0 gives out no turns. With such a leader, the member
+    // may stop as soon as all members are reachable.
     const { members } = await agent.status({ linearizable: true, brief: true });
     const down = members.find(({ reachable }) => reachable === false);
     if (down === undefined) return { ok: true, reason: 'all members answer' };
@@ -58,8 +59,8 @@ function passingRefusal(error: unknown): Verdict {
 }
 
 /**
- * Waits until the cluster can spare the member, and the member has the turn to stop. Only then is
- * the verdict a yes.
+ * Waits until the cluster can spare the member and the leader has given it the turn to stop. The
+ * returned verdict is `ok` only if both have happened.
  */
 export async function reserveStop(
   context: Context,
@@ -69,8 +70,9 @@ export async function reserveStop(
   const { self, members } = await agent.status({ linearizable: false, brief: true });
   const name = request.name ?? self.name;
   const member = members.find((each) => each.name === name);
-  // With fewer than three voters, the quorum needs each of them, so waiting would not help. The
-  // answer is then given at once, as it is for an unknown member.
+  // With fewer than three voters, the quorum needs every voter, so the cluster can never spare one
+  // and waiting would not help. The verdict is then returned at once. The same goes for a name that
+  // is no member's.
   if (member === undefined || (votes(member) && members.filter(votes).length < 3)) {
     return agent.canStop(request.name);
   }

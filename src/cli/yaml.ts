@@ -9,7 +9,10 @@ export function formatYaml(value: unknown): string {
   return stringify(value);
 }
 
-/** Kubernetes reads YAML 1.1, in which `on` and `no` are booleans. */
+/**
+ * Writes YAML 1.1, because Kubernetes reads that version. Strings such as `on` and `no` are then
+ * quoted, so that Kubernetes does not take them for booleans.
+ */
 export function formatKubernetesYaml(value: unknown): string {
   return stringify(value, { version: '1.1', aliasDuplicateObjects: false });
 }

@@ -2,13 +2,15 @@
  * Verifies at startup that this host is the member that its data directory belongs to. A copied
  * disk gives two hosts one identity, and they could vote twice and both hold the VIP.
  *
- * The replicated state lists the MACs of the machine that last ran this member. A machine with none
- * of those MACs stays out of the cluster. It does so even while the original is off, because the
- * copy may lack promises that the member made to a leader after the disk was copied.
+ * The replicated state lists the MACs of the machine that last ran this member, the *original*. A
+ * machine with none of those MACs stays out of the cluster, even while the original is off. The
+ * reason is that the original may have promised a leader not to vote for anyone else after the disk
+ * was copied, and the copy would not know of that promise.
  *
  * Such a machine then looks for the original: it probes the member's address, and asks the leader
  * whether the member is reachable, which works with a leader of any version. If the original is
- * found, this host is a copy. If not, the disk may have been moved, which an operator must confirm.
+ * found, this host is a copy. If not, the disk may have been moved to new hardware, which an
+ * operator must confirm.
  */
 import { type Clock, type Millis, sleep } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
@@ -24,8 +26,8 @@ import { asideReason, consumeMoveMarker, moveMarkerPath, noteAside } from '../st
 const RETRY_MS: Millis = 1_000;
 const LOG_EVERY_MS: Millis = 60_000;
 /**
- * How long to wait before the check if it has failed before. This slows down systemd's restarts of
- * a copy.
+ * How long to wait before the check if it has failed at an earlier start. systemd restarts the
+ * agent after each failure, and this pause keeps a copy from restarting in a tight loop.
  */
 const NEXT_START_MS: Millis = 5_000;
 
@@ -42,7 +44,7 @@ export interface CopyCheckDeps {
   /** This host's addresses, without VIPs. */
   readonly addresses: ReadonlySet<string>;
   readonly dataDir: string;
-  /** ` --data-dir DIR` where one was given. */
+  /** The text to append to suggested commands: ` --data-dir DIR` if that flag was given. */
   readonly suffix: string;
   /** @param copy if not null, tells the peer that a copy of this member runs at these addresses */
   readonly connect: (peer: PeerAddress, copy: string | null) => MemberConnection;
@@ -96,8 +98,9 @@ async function findOther(
   if (duplicate !== null) return duplicate;
   const others = withoutSpeakers(state.members).filter(({ id }) => id !== self.id);
   const answers = await Promise.all(others.map((peer) => askLeader(deps, peer, self)));
-  // A contact from before this check began may have been with this host's previous agent. Only a
-  // later one proves that another host runs as the member.
+  // The leader says when it last heard from this member. If that was before this check began, it
+  // may have heard this host's previous agent. Only a later contact proves that another host runs
+  // as the member.
   const isAlive = answers.some((lastMs) => lastMs !== null && lastMs < elapsedMs);
   return isAlive ? self.address : null;
 }

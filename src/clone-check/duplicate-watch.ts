@@ -12,11 +12,12 @@ import { memberById } from '../cluster/state/state.ts';
 
 const EVERY_MS: Millis = 2_000;
 /**
- * The leader's contact must be this much more recent than this host's, to allow for a delayed
- * reply.
+ * The leader must have heard from this member at least this much later than this host last heard
+ * from a leader. A smaller difference could come from a reply of this host that was delayed on its
+ * way.
  */
 const MARGIN_MS: Millis = 1_000;
-/** Consecutive checks that must agree. */
+/** How many checks in a row must find a duplicate before it counts. */
 const CHECKS = 2;
 
 export interface DuplicateWatchDeps {

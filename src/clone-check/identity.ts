@@ -15,7 +15,10 @@ import { NodeTls } from '../rpc/tls/material.ts';
 import { probeCodec } from '../vip/frames.ts';
 import { refuseCopies } from './copy-check.ts';
 
-/** An ARP reply takes microseconds, but longer from a busy host. */
+/**
+ * How long to wait for a reply to an ARP or NDP probe. It usually takes microseconds, but a busy
+ * host needs longer.
+ */
 const PROBE_MS = 200;
 
 export interface IdentityDeps {
@@ -79,7 +82,8 @@ function storedState(storage: LogReader): ClusterState | null {
   try {
     return replay(snapshot, committed);
   } catch {
-    // The Raft node reads the same log when it starts, and reports the error then.
+    // The error need not be reported here. The Raft node reads the same log when it starts, and
+    // reports it then.
     return null;
   }
 }

@@ -38,9 +38,10 @@ export function explainRollback(error: unknown, host: RolledBackHost): unknown {
 }
 
 /**
- * Reports the rollback that an earlier agent has recorded, until this agent follows a leader. That
- * can happen after an election: the new leader does not know which entries this node had
- * acknowledged, and simply sends the lost ones again.
+ * Reports a rollback that an earlier agent has recorded. The alarm ends once this agent follows a
+ * leader. A rolled-back node can recover like that after an election: the new leader does not know
+ * which entries the node had acknowledged, so it notices no loss, and simply sends the missing
+ * entries again.
  */
 export function rollbackAlarms(
   dataDir: string,

@@ -37,8 +37,9 @@ export interface ApiServers {
   readonly members: readonly string[];
   readonly ports: readonly ServedPort[];
   /**
-   * Set only by the client that has asked: after a CA rotation, the hash of the new CA, which it
-   * should pin instead of the configured one.
+   * After a CA rotation, the hash of the new CA, which the worker should trust from now on instead
+   * of the configured one. The member does not send this field. The worker's client adds it to the
+   * reply.
    */
   readonly caHash?: string;
 }
@@ -85,7 +86,8 @@ export function apiServersOf(
   const ports = new Map<number, ServedPort>();
   for (const frontend of state.spec.frontends) {
     if (frontend.protocol !== 'tcp' || frontend.dataPath === 'http') continue;
-    // The backends of this frontend expect a PROXY protocol header, which workers do not send.
+    // Workers cannot connect directly to the backends of such a frontend, so it is left out. The
+    // backends expect a PROXY protocol header, which workers do not send.
     if (frontend.proxyProtocol !== undefined) continue;
     const { address: vip, port, backends } = frontendDuty(frontend, state);
     const servers = backends.map(({ address, port, ...backend }) => {
@@ -94,15 +96,16 @@ export function apiServersOf(
       return isResetting?.(server) === true ? { ...server, resetting: true as const } : server;
     });
     const known = ports.get(port);
-    // A worker serves each port on one local address, so it can serve only one frontend per port:
-    // the first. A later frontend adds its VIP only if it has the same servers.
+    // A worker listens on only one local address, so it can offer only one frontend for each port
+    // number. The first frontend with that port is used. The VIP of a later one is added as an
+    // alternative only if that frontend has the same servers.
     if (known === undefined) ports.set(port, { port, vips: [vip], servers });
     else if (JSON.stringify(known.servers) === JSON.stringify(servers)) {
       ports.set(port, { ...known, vips: [...known.vips, vip] });
     }
   }
-  // Witnesses are listed last, because workers use the first member that answers, and a witness
-  // runs no health checks.
+  // Workers get their server list from the first of these members that answers. Witnesses come
+  // last, because they run no health checks and so cannot say which servers are ready.
   const members = withoutSpeakers(state.members).toSorted(
     (a, b) => Number(a.joinsAs === 'witness') - Number(b.joinsAs === 'witness'),
   );

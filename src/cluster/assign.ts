@@ -26,7 +26,9 @@ import type { ClusterView } from './view.ts';
 
 /** Facts about this host that are not replicated. */
 export interface AssignSelf {
-  /** How long before the lease's end a VIP is no longer claimed (rule R6). */
+  /**
+   * A safety margin: this host claims no VIP if less than this time is left of its lease (rule R6).
+   */
   readonly marginMs: Millis;
   /** Why this host cannot hold the VIPs, such as an interface that is down; null if it can. */
   readonly problem: string | null;
@@ -54,8 +56,8 @@ export interface BackendDuty {
 }
 
 /**
- * A member to which this host is not known to be able to relay packets, because the network's
- * self-test between the two has failed or has not run yet.
+ * A member to which this host should not relay new connections. The network's self-test between the
+ * two hosts has failed or has not run yet, so relayed packets might not arrive.
  */
 export interface UnprovenPath extends Pick<Path, 'carriesEstablished'> {
   readonly address: string;
@@ -64,15 +66,17 @@ export interface UnprovenPath extends Pick<Path, 'carriesEstablished'> {
 }
 
 /**
- * What the `relay` data path needs, or the `problem` that rules it out. `macs` are the MACs of all
- * possible holders on the VIP's link. `awaited` are the addresses of the possible holders that have
- * not reported such a MAC yet.
+ * What the `relay` data path needs to know, or the `problem` that rules it out. `macs` are the MAC
+ * addresses that the members which could hold the VIP have on the VIP's link. `awaited` are the IP
+ * addresses of those members that have not reported such a MAC yet.
  */
 export type RelayDuty =
   | {
       readonly macs: readonly string[];
       readonly awaited: readonly string[];
-      /** Absent rather than empty. */
+      /**
+       * The members to which relaying is not known to work. The field is absent if there are none.
+       */
       readonly unproven?: readonly UnprovenPath[];
     }
   | { readonly problem: string };
@@ -199,8 +203,9 @@ export function frontendDuty(
 }
 
 /**
- * The frontend's health check. If the frontend uses the PROXY protocol, the check sends that header
- * too. As in HAProxy, a check with a port of its own sends it only if it is configured to.
+ * The frontend's health check. If the frontend sends a PROXY protocol header to its backends, the
+ * check by default sends one too. The exception, as in HAProxy, is a check with a port of its own,
+ * which by default sends none. The check's own setting `proxyProtocol` overrides either default.
  */
 function checkDuty({ healthCheck, proxyProtocol }: FrontendSpec): FrontendDuty['healthCheck'] {
   const check = effectiveHealthCheck(healthCheck);
@@ -210,7 +215,8 @@ function checkDuty({ healthCheck, proxyProtocol }: FrontendSpec): FrontendDuty['
 
 /**
  * The names that the health check should look for in an API server's certificate: the VIP and its
- * DNS name. They are given only if the check sees the same certificate as the API's clients.
+ * DNS name. The result is empty unless the check sees the same certificate as the API's clients.
+ * That is so if it uses HTTPS on the backend's own port, and the frontend does not terminate TLS.
  */
 function certificateNames(
   frontend: FrontendSpec,
@@ -241,8 +247,8 @@ export function relayProblem(frontend: FrontendSpec, state: ClusterState): strin
   }
   const older = members.find((member) => !supports(member.formatVersion, 'relay'));
   if (older !== undefined) return `${older.name} runs an older version`;
-  // A member with several NICs on these networks may reply on any of them, but the relay is
-  // attached to only one.
+  // The relay's kernel program is attached to only one NIC of each member. A member with several
+  // NICs on the VIPs' networks may reply through another, so `auto` does not choose the relay then.
   const several = members.find((member) => relayMacs(member).length > 1);
   if (several !== undefined && frontend.dataPath === 'auto') {
     return `${several.name} has several NICs on the VIP networks`;
@@ -312,9 +318,10 @@ function memberBackends(frontend: FrontendSpec, state: ClusterState): BackendDut
 }
 
 /**
- * The backends that the spec lists by address. Their modes `direct` and `tunnel` need the VIP to be
- * configured on the backend, which would make a member a second holder. A backend that has since
- * joined the cluster therefore uses NAT (`masquerade`), like every member.
+ * The backends that the spec lists by address. Such a backend may have the mode `direct` or
+ * `tunnel`, in which the VIP is configured on the backend itself. On a member, that would amount to
+ * a second holder. So if the backend's host is a member, its mode is replaced with NAT
+ * (`masquerade`), which all members use.
  */
 function staticBackends(frontend: FrontendSpec, state: ClusterState): BackendDuty[] {
   const members = new Set(state.members.map(({ address }) => hostOf(address)));

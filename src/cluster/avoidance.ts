@@ -29,8 +29,8 @@ export interface DeadNodesView {
   /** The nodes whose pods the leader takes for dead. */
   readonly suspected: readonly string[];
   /**
-   * The suspected nodes that two members cannot reach. With `--mark-dead-pods`, the controller may
-   * mark their pods as not ready.
+   * The suspected nodes whose failure is confirmed, because two members cannot reach them. With
+   * `--mark-dead-pods`, the controller may mark the pods of these nodes as not ready.
    */
   readonly confirmed: readonly string[];
 }
@@ -48,9 +48,15 @@ export interface SharedEndpoints {
    * services/avoidance/map-codec.ts.
    */
   readonly map: Uint8Array;
-  /** For how long endpoints may have changed unnoticed; 0 while the controller watches them. */
+  /**
+   * How outdated the map may be: the time since the controller stopped watching the endpoints in
+   * Kubernetes. It is 0 while the controller watches them.
+   */
   readonly ageMs: number;
-  /** The boot IDs of the members that have replied since the leader last missed them. */
+  /**
+   * The members' boot IDs, which show when a host has rebooted. A member that the leader has lost
+   * contact with is left out until it replies again.
+   */
   readonly boots: readonly MemberBoot[];
 }
 
@@ -82,11 +88,15 @@ export interface Steering extends Target {
   /** The clients that this rule does not apply to, even if they are in `sources`. */
   readonly except?: readonly string[];
   /**
-   * Set if `address` is a pod's address and not a Service's, so that the rule diverts that pod's
-   * connections to other pods. Such connections must not outlive the rule.
+   * Set if `address` is a pod's address and not a Service's, so that the rule diverts connections
+   * meant for that pod to other pods. When the rule is removed, the connections that it has
+   * diverted must be ended too.
    */
   readonly isRedirect?: true;
-  /** Applies only to this host's own connections, and after all other rules. */
+  /**
+   * Set if the rule applies only to connections that this host itself opens. Such a rule is tried
+   * after all other rules.
+   */
   readonly isFromHost?: boolean;
   /** The packet mark that makes kube-proxy masquerade these connections; 0 for none. */
   readonly mark: number;
@@ -110,16 +120,17 @@ export interface Rules {
   /** TCP connections to these addresses of pods are reset. */
   readonly resetPods: readonly string[];
   /**
-   * The dead node's own addresses. Of the connections to them, only those that a Service has sent
-   * there are reset.
+   * The dead node's own addresses. A connection to one of them is reset only if its client
+   * connected to a Service, and the service proxy chose that address as the endpoint.
    */
   readonly resetHosts: readonly string[];
 }
 
 /**
  * What the leader tells the members about a node that is down. Each member then probes that node
- * itself. A member normally computes `avoided` from its endpoint map. It uses the list in this plan
- * only if it has no map, or runs 0.7.0.
+ * itself. `avoided` lists the dead endpoints whose new connections are to be dropped. A member
+ * normally ignores that list, and computes its own from its copy of the Services' endpoints. It
+ * uses the leader's list only if it has no such copy, or runs Holdfast 0.7.0.
  */
 export interface NodePlan extends Kubelet, Pick<Rules, 'avoided' | 'resetPods' | 'resetHosts'> {
   readonly node: string;
@@ -160,7 +171,7 @@ export interface AvoidanceOperations {
   shareEndpoints(request: SharedEndpoints): Promise<ShareEndpointsReply>;
   /** From the leader to every member that is a Node. */
   avoidNodes(request: AvoidNodesRequest): Promise<AvoidNodesReply>;
-  /** For the leader: whether this member reaches the host of a kubelet. */
+  /** The leader calls this to ask whether this member can reach the host of a kubelet. */
   probeKubelet(kubelet: Kubelet): Promise<{ readonly reached: boolean }>;
 }
 

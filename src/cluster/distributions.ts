@@ -157,7 +157,10 @@ export function distributionNamed(name: string | undefined): Distribution | unde
   return distributions.find((each) => each.name === name);
 }
 
-/** The distribution whose additional ports a spec serves; kubeadm has none. */
+/**
+ * Infers the distribution from the spec: it is the one whose additional ports all have frontends.
+ * If there is none, it is kubeadm, which needs no additional port.
+ */
 export function distributionOf({ frontends }: Pick<Spec, 'frontends'>): Distribution {
   const isServed = (port: number): boolean => frontends.some((each) => each.port === port);
   return distributions.find(({ ports }) => ports.length > 0 && ports.every(isServed)) ?? kubeadm;

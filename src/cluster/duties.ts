@@ -1,7 +1,8 @@
 /**
  * Passes on what this host must do, as computed by assign.ts. The VIP controller is told
  * synchronously whether to hold the VIPs. The load balancer gets its frontends when the replicated
- * state changes. The lease is renewed in every heartbeat round, so a renewal skips the computation.
+ * state changes. A mere renewal of the lease only extends the VIPs' deadline. It computes nothing
+ * else, because it happens in every heartbeat round.
  */
 
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -41,8 +42,8 @@ export interface DutiesDeps {
   /** Why this host cannot hold the VIPs; null if it can. */
   readonly problem: (state: ClusterState) => string | null;
   /**
-   * Why this host can hold only some of the VIPs, or null. Such a host leads only if no other
-   * member can do better.
+   * Why this host can hold only some of the VIPs, or null. Such a host stays leader only while no
+   * other member could hold all of them.
    */
   readonly impairment?: () => string | null;
   /**
@@ -66,7 +67,10 @@ export class Duties implements LeaseSink {
     this.#self = { marginMs: deps.marginMs, problem: 'the agent is starting' };
   }
 
-  /** `node` must have been created with this object as its sink. */
+  /**
+   * Starts following the node's changes. `node` must have been created with this object as its
+   * `sink`, the receiver of its lease updates.
+   */
   attach(node: ClusterNode): void {
     this.#node = node;
     node.onView(() => this.#viewChanged());

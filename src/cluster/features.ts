@@ -1,7 +1,8 @@
 /**
  * Lists the features that all members must understand before the cluster uses them. Each member
- * reports a *state format*, a number that grows with the releases. A feature is used once the
- * oldest member has the format that is listed for it. `state/command-format.ts` enforces this for
+ * reports a *state format*: the version number of the replicated state that its release
+ * understands. The table gives the format that introduced each feature, and a feature is used only
+ * once every member reports at least that format. `state/command-format.ts` enforces this for
  * replicated commands. Pure.
  */
 

@@ -7,8 +7,8 @@ export interface KubernetesTokens {
   /** The token of the Service controller. */
   readonly token: string;
   /**
-   * The token of the health checks, if the API servers refuse anonymous requests. It exists since
-   * state format 10.
+   * The token with which the health checks query API servers that refuse anonymous requests. It was
+   * added with format 10 of the replicated state (features.ts).
    */
   readonly probeToken?: string | undefined;
 }
@@ -49,8 +49,8 @@ export interface DeadNodeReport {
   readonly name: string;
   readonly markedPods: number;
   /**
-   * How many of the dead node's pods were not marked as not ready, for the safety reason in
-   * `keptBecause`.
+   * How many of the dead node's pods the controller has left ready, although `--mark-dead-pods` is
+   * on. `keptBecause` names the safety rule that kept it from marking them.
    */
   readonly keptPods: number;
   readonly keptBecause: 'last-endpoints' | 'most-nodes' | null;
@@ -67,10 +67,16 @@ export interface ControllerReport {
   readonly problemCount: number;
   /** The first few problems. `problemCount` counts all of them. */
   readonly problems: readonly ServiceProblem[];
-  /** The Services that are left to other load balancers, if any are. Absent up to 0.9.0. */
+  /**
+   * The Services that Holdfast leaves to other load balancers. Absent if there are none, or if the
+   * leader runs 0.9.0 or earlier.
+   */
   readonly otherBalancers?: {
     readonly names: readonly string[];
-    /** The members and Nodes that answer for those Services' addresses. Absent up to 0.10.0. */
+    /**
+     * The members and Nodes that answer for those Services' addresses. Absent if the leader runs
+     * 0.10.0 or earlier.
+     */
     readonly hosts?: readonly string[];
     readonly services: number;
   };
@@ -78,10 +84,10 @@ export interface ControllerReport {
   readonly deadNodes?: readonly DeadNodeReport[];
   /**
    * The first 100 Nodes that run no member, so that Holdfast would not notice their death. Absent
-   * up to 0.8.0.
+   * if the leader runs 0.8.0 or earlier.
    */
   readonly nodesWithoutMember?: readonly string[];
-  /** The Nodes whose drain is waiting. Present only with `--hold-drain`. */
+  /** The Nodes whose `kubectl drain` Holdfast is delaying. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
 }
 

@@ -32,13 +32,18 @@ export interface TestedLink {
    * step.
    */
   readonly vip: number;
-  /** One of that VIP's ports, which a firewall in front of the hosts must admit. */
+  /**
+   * One of that VIP's ports. The test uses such a port because any firewall in front of the hosts
+   * already has to admit it.
+   */
   readonly port: number;
   readonly hosts: readonly { readonly id: NodeId; readonly mac: string; readonly mtu: number }[];
 }
 
 export interface LinkTestRequest {
-  /** 16 random bits that identify the exchange. */
+  /**
+   * 16 random bits that identify one run of the test, from its `listen` step to its `report` step.
+   */
   readonly token: number;
   /**
    * - `listen`: starts to capture packets, and describes the interfaces of `vips`.

@@ -1,4 +1,7 @@
-/** A host in memory for the warm-up: a clock, a link, an address table and a fence. */
+/**
+ * A fake host with a clock, a link, an address table and a fence. The agent rehearses elections on
+ * it at startup, to warm up the JIT compiler (warm-up.ts).
+ */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';

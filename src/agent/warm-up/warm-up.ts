@@ -21,8 +21,8 @@ import { ClusterMember } from '../cluster-member.ts';
 import { inMemoryHost, ManualClock } from './in-memory-host.ts';
 
 /**
- * How often the leadership is passed on. Each time adds 10 ms to the startup, and further times
- * would save less than that.
+ * How many times the leadership is passed on. Each handover adds 10 ms to the startup. A further
+ * one would speed up a real failover by less than that.
  */
 const HAND_OVERS = 5;
 /** How long the warm-up waits for a holder, in simulated time. */
@@ -50,7 +50,8 @@ export async function warmUp(
     let holder = await cluster.holder(null);
     for (let each = 0; each < HAND_OVERS; each++) {
       readHost();
-      // Awaited together, so that neither rejection is unhandled.
+      // Both promises are awaited together. If they were awaited in turn, the second could reject
+      // without a handler.
       [holder] = await Promise.all([cluster.holder(holder), holder.node.transfer(null)]);
     }
     await cluster.close();

@@ -1,6 +1,7 @@
 /**
- * The components of a running agent. Wiring functions receive all of them. A component that is
- * created later (see `assemble.ts`) may be used only in a callback.
+ * The components of a running agent. Each function in this directory creates some of them, and
+ * receives the object with all of them while `assemble.ts` is still filling it in. A function may
+ * therefore use a component that is created after its own only inside a callback.
  */
 
 import type { Clock } from '../../base/clock.ts';
@@ -109,7 +110,10 @@ export interface Components {
   readonly frontends: BalancedFrontends;
   readonly oldElection: OldElection;
   readonly monitors: Monitors;
-  /** The traffic that the fence admits for the `relay` data path. */
+  /**
+   * The packets that the fence lets in although this host does not hold their VIP, because the
+   * holder forwards them here on the `relay` data path.
+   */
   relayed: Relayed;
   /** Null on a host without hooks. */
   hooks: Hooks | null;

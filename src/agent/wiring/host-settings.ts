@@ -24,9 +24,10 @@ export function wireHostSettings(c: Components): HostSettings {
     reversePath: () =>
       reversePathProblems(state(), places(), (link) => linkSysctl('ipv4', link, 'rp_filter')),
     podBridge: () => {
-      // Finding out whether a bridge drops the traffic for pods means reading the routing table,
-      // which is large on a Kubernetes node. So that is done only if the interface with this
-      // member's address sits on top of other interfaces, as a bridge does.
+      // A bridge on this host may drop the traffic for other nodes' pods. Finding that out means
+      // reading the routing table, which is large on a Kubernetes node. So the table is read only
+      // if the interface with this member's address may be a bridge, which means that it sits on
+      // top of other interfaces.
       const nodes = state().members.map(({ address }) => hostOf(address));
       const mayBeBridged = places().links.some(
         ({ carriers, addresses }) =>

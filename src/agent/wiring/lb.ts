@@ -78,7 +78,8 @@ export function wireFrontends(c: Components): BalancedFrontends {
 
 export function wireUnreachableMembers(c: Components): UnreachableMembers {
   const { clock, config } = c.deps;
-  // A host that is up replies on any port, if only with a reset.
+  // Other members are probed at the port on which this agent listens. It does not matter if theirs
+  // differs, because a host that is up replies on any port, if only with a reset.
   const { port } = listenAt(config.listen, DEFAULT_GRPC_PORT);
   return new UnreachableMembers({
     clock,
@@ -96,8 +97,9 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
 }
 
 /**
- * Tells the load balancer that the connection to a member's agent has failed. A member that has
- * been removed is ignored, because the relay in its kernel keeps serving its backend's connections.
+ * Tells the load balancer that the connection to a member's agent has failed. Nothing is reported
+ * for a member that has been removed from the cluster. Its kernel still serves the connections that
+ * are relayed to its backend, so they need no agent.
  */
 export function reportAgentLost(c: Components, id: NodeId): void {
   const member = memberById(c.node.view().state, id);
@@ -131,8 +133,8 @@ function kernelDeps(c: Components): KernelDeps {
     nftFault: () => c.nft.fault?.message ?? null,
     handshakes: relay,
     sourceFilter: createSourceFilter(),
-    // No frontends have been applied yet, so these are still the VIPs that the previous agent left
-    // relayed in the kernel.
+    // This agent has applied no frontends yet, so `c.relayed` still lists the VIPs for which the
+    // previous agent has left the `relay` data path running in the kernel.
     formerlyRelayed: c.relayed.vips,
     selfTest: createSelfTest({
       clock,
@@ -148,8 +150,9 @@ function kernelDeps(c: Components): KernelDeps {
 }
 
 /**
- * Applies the frontends. The fence is told first which relayed traffic to admit, so that relayed
- * packets do not wait for the load balancer's update.
+ * Passes the frontends to the load balancer. Before that, it tells the fence which packets of the
+ * `relay` data path to let in, so that those packets are not blocked until the load balancer has
+ * finished its update.
  */
 function balance(c: Components, frontends: readonly DesiredFrontend[]): void {
   const relayed = relayedIn(frontends, c.relayed);

@@ -200,9 +200,10 @@ function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
   const ofPorts = links.flatMap(({ mac, portMacs }) => (ofLinks.has(mac ?? '') && portMacs) || []);
   const macs = [...ofLinks.union(new Set(ofPorts))].sort();
   if (!clusterSupports(c.node.view().state, 'pool-macs')) return { macs };
-  // `poolMacs` lists the MACs that the `relay` data path must not use. While nft is broken, this
-  // host lists all of its MACs there. The other members then relay nothing to it, and treat
-  // connections that it opens like those of any outside client.
+  // `poolMacs` lists the MACs that the `relay` data path must not use. A host on which the `nft`
+  // program does not work cannot take part in that data path, so it lists all of its MACs there.
+  // The other members then relay nothing to it, and treat connections that it opens like those of
+  // any outside client.
   if (c.nft.fault !== null) return { macs, poolMacs: macs };
   return { macs, poolMacs: macs.filter((mac) => !forVips.has(mac)) };
 }

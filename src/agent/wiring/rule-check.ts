@@ -14,11 +14,11 @@ export function checkRules(c: Components): void {
 }
 
 /**
- * Returns a function that looks for outdated copies of our tables. Call it every few seconds,
- * because the agent gets no event for two ways of loading a saved ruleset. One is a load at boot,
- * before the agent started. The other is some loads without `flush ruleset`: the kernel reports
- * those in datagrams that begin with an addition to our tables, and our socket filter drops such
- * datagrams.
+ * Returns a function that looks for outdated copies of our nftables tables. Call it every few
+ * seconds, because the agent gets no event if a saved ruleset is loaded in one of these ways:
+ * - It is loaded at boot, before the agent has started.
+ * - It is loaded without `flush ruleset`, and the kernel's notification begins with an addition to
+ *   our tables. The filter on our netlink socket drops such notifications.
  */
 export function pollSavedTables(c: Components): () => void {
   let cleanRuleset: number | null = null;
@@ -29,8 +29,8 @@ export function pollSavedTables(c: Components): () => void {
 }
 
 /**
- * Removes or replaces outdated copies of our tables. Returns true if the fence's tables were among
- * them, in which case the replacement may need another attempt.
+ * Removes or replaces outdated copies of our tables. Returns true if it found a copy of the fence's
+ * tables. The caller then checks again at its next poll, in case the replacement has failed.
  */
 function replaceSavedTables(c: Components): boolean {
   // A witness writes no tables, and may lack the privilege to list them.
@@ -49,9 +49,9 @@ function replaceSavedTables(c: Components): boolean {
 
 function replaceSavedFence({ guards: { fence }, vips }: Components): boolean {
   const isCopy = fence.hasSavedCopy?.() === true;
-  // A host without a control-plane VIP may never have installed its fence, and the fence then
-  // cannot recognize a saved copy of itself. On such a host, any table of the fence counts as a
-  // copy.
+  // The fence recognizes a saved copy of its tables only after it has installed its own. On a host
+  // without a control-plane VIP, it may never have done so. There, any table with the fence's name
+  // counts as a copy.
   const isUnarmed = vips.placed().length === 0;
   const isFound = isCopy || (isUnarmed && (tableExists('netdev') || tableExists('arp')));
   if (!isFound) return false;

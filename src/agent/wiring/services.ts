@@ -48,9 +48,9 @@ export function wireServiceProbes(c: Components, link: AnnounceLink): ServicePro
 
 export function wireKubernetes(c: Components, link: AnnounceLink): Kubernetes {
   const { clock, log, paths } = c.deps;
-  // In IPVS mode, kube-proxy creates the device kube-ipvs0 in its first synchronization. So a
-  // missing device rules out IPVS mode only after that synchronization, which only kube-proxy's own
-  // metrics show.
+  // In IPVS mode, kube-proxy creates the device kube-ipvs0 when it first writes its rules. A
+  // missing device therefore rules out IPVS mode only once kube-proxy has written them. Only
+  // kube-proxy's own metrics show whether it has.
   const hasSynchronized = (): boolean =>
     c.member.proxyWatch.usesConntrack() && c.member.proxyWatch.report()?.health === 'ready';
   let avoidance: Promise<AvoidanceKernel> | undefined;

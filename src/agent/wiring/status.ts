@@ -193,8 +193,8 @@ export function wireHttp(c: Components): HttpServer {
     page: {
       clock,
       selfId: config.node.id,
-      // This host's status comes from `operations`, which also asks the other members for their
-      // part.
+      // This host's own status is requested through `operations`, as the CLI requests it, so that
+      // it includes what only the other members know.
       statusOf: (id) => {
         const asked = id === config.node.id ? c.rpc.operations : c.rpc.operationsOf(id);
         return asked.status({ linearizable: false });

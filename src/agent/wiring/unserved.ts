@@ -7,9 +7,9 @@ import { type UnservedVips, unservedVips } from '../../cluster/status/unserved.t
 import type { Components } from './components.ts';
 
 /**
- * How often the result is computed again while a VIP is unserved. The reason why a VIP has no
- * holder also depends on the members' reports, which arrive without a change of the replicated
- * state.
+ * While a VIP is unserved, the cached list is computed again at this interval, even if the
+ * replicated state has not changed. The reason why a VIP has no holder also depends on the members'
+ * reports, and those are not part of that state.
  */
 const REFRESH_MS: Millis = 1_000;
 
@@ -25,8 +25,9 @@ export function wireUnserved(c: Components): () => readonly UnservedVips[] {
     if (last?.state === view.state && (last.vips.length === 0 || view.atMs < last.at + REFRESH_MS))
       return last.vips;
     const problems = c.member.serviceVips.problems();
-    // The quorum is taken as given: a leader whose lease has lapsed for a moment still knows which
-    // member each VIP is assigned to.
+    // The list is computed as if there were a quorum. A leader whose lease has lapsed for a moment
+    // still knows which member each VIP is assigned to, and should not report those VIPs as
+    // unserved.
     const facts = { view: { ...view, quorum: true }, local: c.sources, problems };
     const vips = unservedVips({ ...facts, reports: c.hostReports });
     last = { state: view.state, at: clock.now(), vips };

@@ -36,8 +36,9 @@ export const registerAgent: Register = (program, context, done) => {
         const loadRejoin = () => import('../../prepare/rejoin.ts');
         if (existsSync(rejoinMark(paths)))
           await (await loadRejoin()).rejoin(config, deps, program.args);
-        // A member that was removed prepares here to join again. A pod of the chart does not,
-        // because it rejoins through Kubernetes.
+        // If this member finds that it was removed from the cluster, this callback prepares it to
+        // join again. In a pod of the Helm chart it does nothing, because such a pod has its own
+        // way to rejoin, through Kubernetes.
         const prepareRejoin = async (peers: readonly string[]): Promise<boolean> =>
           options.pod === undefined && (await loadRejoin()).prepareRejoin(config, peers, deps);
         const { logLevel = config.log.level, logFormat = config.log.format } = options;

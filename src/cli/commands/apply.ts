@@ -65,7 +65,8 @@ async function applyFile(
         parseSpecDocument(document, { unsupportedDataPath: () => null }).spec.frontends,
       );
     } catch {
-      // A newer leader has accepted fields that this version cannot read.
+      // The document was parsed here only for the warnings. The leader has accepted it, so an error
+      // means that the leader is newer and knows fields that this version cannot read.
     }
     return result;
   });

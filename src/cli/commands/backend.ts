@@ -114,8 +114,8 @@ async function memberNamesOf(context: Context, options: BackendOptions): Promise
 }
 
 /**
- * Refuses to remove a backend that is a member, and explains why. Members are backends
- * automatically, which is easy to overlook.
+ * Refuses `backend remove` for a cluster member, and explains why. A member becomes a backend
+ * automatically and is not in the list of static backends, which an operator can easily overlook.
  */
 async function refuseMember(
   context: Context,

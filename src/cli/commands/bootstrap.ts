@@ -142,11 +142,12 @@ async function prepare(
     return { config, already: false };
   }
   try {
-    // The key that is derived from the bootstrap secret lets a host join as a voter, so witnesses
-    // and speakers must not keep it.
+    // Only a voter stores the key that is derived from the bootstrap secret. That key lets a host
+    // join as a voter, so witnesses and speakers must not have it.
     if (existing.config.role === 'voter') await storeBootstrapKey(paths.pki, await readKey());
   } catch (error) {
-    // A member must start even if the secret file is gone.
+    // This is only a warning, because a host that is already a member must start even if the secret
+    // file has been deleted.
     printLine(`warning: the bootstrap secret was not updated: ${describeError(error)}`);
   }
   return { config: existing.config, already: true };
@@ -162,8 +163,8 @@ async function preparePod(
   const { PodStart } = await import('../../pod/start.ts');
   const environment = { ...context.environment, token: null };
   const flags = await requestOf({ ...context, environment }, options);
-  // Without `--agent-config`, null is passed, which stands for an empty file. The defaults then
-  // replace any settings that an earlier pod has left on this node.
+  // An earlier pod may have left its agent settings on this node. Without `--agent-config`, they
+  // must return to their defaults, so null is passed, which stands for an empty settings file.
   const request = await withSettings(context, flags, options.agentConfig ?? null);
   const printLine = (line: string): void => terminal.err(`${line}\n`);
   return {

@@ -27,8 +27,9 @@ interface EventsOptions extends OutputOptions {
 
 const POLL_EVERY_MS: Millis = 1_000;
 /**
- * With `--follow`, an event is shown only once it is this old. Members write their events to disk
- * after a second, so by this time all of them have recorded it.
+ * With `--follow`, an event is shown only once it is this old. Several members may record the same
+ * event, and each writes it to disk up to a second later. By this time all have done so, and their
+ * records can be shown as one line.
  */
 const SETTLED_MS: Millis = 3_000;
 

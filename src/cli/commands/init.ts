@@ -63,7 +63,8 @@ export interface InitOptions extends StartOptions, RoutingOptions {
 /** What `init -o json` prints; scripts depend on it. */
 interface InitResult {
   /**
-   * The join token. Null if an earlier run of `init` created it, because only its hash is stored.
+   * The join token. Null if `init` is being repeated and its first run generated the token. The
+   * cluster stores only a token's hash, so it cannot be shown again.
    */
   readonly token: string | null;
   readonly caHash: string;
@@ -229,9 +230,11 @@ function refuseVipFlags(options: InitOptions): void {
 
 /**
  * Handles `init` on a host that is already a member. Repeating the same `init` succeeds without
- * changes, and a different one is rejected. A Kubernetes distribution may have been installed since
- * the first run, and `init` would now add its ports. So either form of the request may match the
- * first run: with those detected ports, or without them.
+ * changes, and a different one is rejected.
+ *
+ * `init` adds the ports of a Kubernetes distribution that it finds on the host, and one may have
+ * been installed since the first run. The command therefore counts as the same if the first run
+ * matches either `request`, which lacks those ports, or `detected`, which has them.
  */
 async function already(
   { config, origin }: ExistingNode,

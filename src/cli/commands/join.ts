@@ -155,7 +155,8 @@ async function already(
   const { readPki } = await import('../../pki/files.ts');
   const { caHashOf } = await import('../../pki/inspect.ts');
   const { hash, authorities } = readPki(paths.pki).ca;
-  // The CA may have been rotated since the first join.
+  // The command may still name the CA with which this host first joined, although the CA has been
+  // rotated since. So that hash is accepted too.
   const joinedWith = origin['CA hash'] ?? hash;
   const reset = `holdfast reset --yes${dataDirSuffix(paths)}`;
   const begin = `to start over, run \`holdfast leave\` and \`${reset}\``;
@@ -168,7 +169,8 @@ async function already(
   const { differences } = await import('../../prepare/node-dir.ts');
   const { originOf } = await import('../../prepare/join.ts');
   const wanted = originOf({ ...request, token: '', caHash: joinedWith });
-  // The join command may also be run on the host that created the cluster.
+  // The join command may also be run on the host that created the cluster with `init`. That host
+  // has no earlier `join` to compare with, so the command just succeeds.
   const founder = origin.command === 'init' && config.node.name === request.name;
   const [difference] = founder ? [] : differences(origin, wanted);
   if (difference !== undefined) {

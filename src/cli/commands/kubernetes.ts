@@ -249,8 +249,9 @@ function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSp
 }
 
 /**
- * Reports other load balancers that serve the same Services. Without `--pool`, the operator may be
- * connecting only to get credentials for the health check, so a conflict is then only a warning.
+ * Reports other load balancers that would serve the same Services as Holdfast. With `--pool`, such
+ * a conflict is an error (`refuses`). Without `--pool` it is only a warning, because the operator
+ * may be connecting just to get credentials for the API servers' health check.
  */
 function reportConflicts(context: Context, conflicts: readonly Conflict[], refuses: boolean): void {
   for (const { message, hint } of conflicts) {

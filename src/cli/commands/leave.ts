@@ -46,8 +46,8 @@ export const registerLeave: Register = (program, context, done) => {
 };
 
 /**
- * The leader disconnects a removed member, so its reply may be lost. This node's own status then
- * decides the outcome.
+ * Asks the leader to remove this node. The leader disconnects a member when it removes it, so the
+ * reply may be lost. In that case, this node's own status shows whether it was removed.
  */
 async function remove(
   context: Context,

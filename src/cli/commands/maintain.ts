@@ -1,8 +1,8 @@
 /**
- * `holdfast maintain NAME -- COMMAND…`: takes a host out of service, runs the command, and restores
- * the host. The VIP moves away and the API server is drained; the command starts when its
- * connections have ended or the timeout expires. The state is replicated, so `--end` on any host
- * ends an interrupted maintenance.
+ * `holdfast maintain NAME -- COMMAND…`: takes a host out of service, runs COMMAND, and puts the
+ * host back. First the VIP moves away, and the host's API server is drained. COMMAND starts when
+ * that server's connections have ended, or after a timeout. The drain is recorded in the replicated
+ * state, so if `maintain` is interrupted, `--end` on any host puts the host back.
  */
 
 import { type Millis, sleep } from '../../base/clock.ts';
@@ -218,7 +218,10 @@ async function whileConnected(
   }
 }
 
-/** Restores the API server first: the VIP must not return to a host that cannot serve. */
+/**
+ * Puts the host back into service. Its API server is undrained before the member itself, because
+ * the VIP must not return to a host that cannot serve yet.
+ */
 async function putBack(
   context: Context,
   options: MaintainOptions,
@@ -227,8 +230,8 @@ async function putBack(
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
   await warnOnWitness(context, options);
   printLine(`waiting for the API server of ${name} …`);
-  // First wait until the health checks have had time to fail. Before that, the state `up` may date
-  // from before the maintenance.
+  // The maintenance may just have stopped the API server, while its health check still says `up`
+  // from before. So first wait for as long as the checks need to notice a failure.
   const settleMs = await withAgent(context, options, detectionMs);
   await sleep(context.clock, settleMs);
   await drainServer(context, options, name, false);

@@ -86,7 +86,8 @@ export const registerManifest: Register = (program, context, done) => {
 async function workloadOf(context: Context, command: Command): Promise<Workload> {
   const options = command.opts<ManifestOptions>();
   const { image = defaultImage, httpListen = '127.0.0.1', dataDir, agentConfig } = options;
-  // Reports mistakes now instead of in a crashing pod. This machine's host name is irrelevant.
+  // The flags are validated now, because a mistake would otherwise show only as a crashing pod. The
+  // name `node` is a placeholder, since the pods do not use this machine's host name.
   await bootstrapRequest(context, { name: 'node', ...options });
   return {
     image: matchingValue('--image', image, imagePattern, 'an image name'),

@@ -34,7 +34,7 @@ interface CanStopOptions extends CommonOptions {
   readonly timeout: string;
 }
 
-/** A higher priority would have no further effect. */
+/** `--priority` accepts the values from minus this number to plus this number. */
 const MOST_PRIORITY = 10;
 
 export const registerMember: Register = (program, context, done) => {

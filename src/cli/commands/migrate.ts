@@ -153,7 +153,8 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
   requireAccepted(planned.remarks, accepted);
   const { startCommand, stopCommand } = await import('../../migration/cli/services.ts');
   const stop = options.stop ?? stopCommand(tools.files);
-  // The default start command undoes only the default stop command.
+  // The default start command restarts what the default stop command has stopped. If the operator
+  // gives a different `--stop`, there is therefore no default for `--start`.
   const start =
     options.start ?? (options.stop === undefined ? startCommand(tools.files) : undefined);
   const { kubeconfig } = options;

@@ -46,7 +46,8 @@ export const registerPreStop: Register = (program, context, done) => {
             checkAt = clock.now() + UNINSTALL_POLL_MS;
           }
         });
-        // Without an agent there is nothing to hand over.
+        // Errors are ignored. If the agent is not running, for example, it has no VIP to hand over,
+        // and the pod may stop at once.
         await waiting.catch(() => undefined);
         return 0;
       }),

@@ -28,7 +28,10 @@ interface RebalanceOptions extends OutputOptions {
   readonly dryRun?: boolean;
 }
 
-/** A higher rate would cause a reconnect storm. */
+/**
+ * The limit for the number of connections to close per second. A higher rate would flood the API
+ * servers with reconnecting clients.
+ */
 const RATE_MAX = 100;
 
 export const registerRebalance: Register = (program, context, done) => {

@@ -40,7 +40,10 @@ export const registerReset: Register = (program, context, done) => {
     );
 };
 
-/** Whether an agent listens there, perhaps one in another network namespace. */
+/**
+ * Whether an agent listens on the Unix socket at `path`. This also finds an agent in another
+ * network namespace.
+ */
 function answers(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path);

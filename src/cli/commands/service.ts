@@ -23,8 +23,8 @@ import { serviceTable, spreadTable } from '../services-text.ts';
 const POLL_MS: Millis = 60;
 const PATIENCE_MS: Millis = 30_000;
 /**
- * `service check` prints this note when it finds no problem. No probe can detect this case, because
- * a client with a macvlan interface is in another network namespace.
+ * `service check` prints this note when it finds no problem, because it cannot test this case. Its
+ * probes run in the host's network namespace, and a client with a macvlan interface is in another.
  */
 const macvlanNote =
   "note: a pod or VM with a macvlan interface on the holder's NIC cannot reach the VIP through it";
@@ -114,7 +114,8 @@ async function rebalance(agent: Operations, clock: Clock, dryRun: boolean): Prom
   };
   const moves = await step({ dryRun: true });
   let left = moves.length;
-  // Ends when a batch brings no progress, so that no VIP is moved back and forth.
+  // `left` is the number of VIPs that should still move. The loop stops if a batch does not lower
+  // it, so that no VIP is moved back and forth.
   for (let before = left + 1; !dryRun && left > 0 && left < before; ) {
     before = left;
     await step({ dryRun: false });

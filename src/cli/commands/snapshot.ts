@@ -38,8 +38,8 @@ interface RestoreOptions extends OutputOptions {
 }
 
 /**
- * The size limit for a file to restore. It is above the size that the largest state which one node
- * can send to another has as text.
+ * The size limit for a snapshot file. The replicated state is limited to what one node can send to
+ * another, and even a state of that size gives a smaller file than this.
  */
 const MAX_SNAPSHOT_BYTES = 256 * 1024 * 1024;
 

@@ -24,8 +24,9 @@ interface CreateOptions extends OutputOptions {
 
 const usualTtl = '24h';
 /**
- * The default lifetime of a token for `holdfast local` is ten years. Such a token reveals only
- * addresses, and a worker uses it for as long as the worker exists.
+ * A token for `holdfast local` lives ten years by default, because a worker uses it for as long as
+ * the worker exists. That is a small risk, since the token only allows reading the addresses of the
+ * servers and members.
  */
 const localTtl = '87600h';
 
@@ -104,8 +105,9 @@ async function create(agent: Operations, options: CreateOptions): Promise<Create
   try {
     return await agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
   } catch (error) {
-    // A token's role is encoded in its prefix, which an older leader rejects as malformed. Such a
-    // leader may also reject the long lifetime of a `--local` token, with the message matched here.
+    // This detects a leader that is too old for the requested kind of token. A token's role is
+    // encoded in its prefix, so such a leader rejects the token as malformed. For `--local`, it may
+    // instead reject the long lifetime, with the message that is matched here.
     const code = errorCode(error);
     const rejectsTtl = local && code === 'bad-request' && /a token lives/.test(String(error));
     if (code !== 'token-malformed' && !rejectsTtl) throw error;

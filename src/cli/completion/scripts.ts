@@ -18,7 +18,10 @@ function flagsOf({ short, long }: OptionWords): readonly string[] {
   return short === null ? [long] : [short, long];
 }
 
-/** Options by value type, across all commands: an option name means the same everywhere. */
+/**
+ * Groups the options of all commands by the kind of value that they take. One list serves all
+ * commands, because an option's name means the same in each.
+ */
 function valued(words: Words): {
   readonly choices: ReadonlyMap<string, readonly string[]>;
   readonly paths: readonly string[];
@@ -117,7 +120,8 @@ function zsh(words: Words): string {
     "  (( $#options )) && _describe -o -t options 'option' options",
     `  case "$command" in ${withPath.join('|')}) _files ;; esac`,
     '}',
-    // When sourced, the script registers itself. When autoloaded, it runs.
+    // zsh can load this script in two ways. If it is autoloaded as the function `_holdfast`, it
+    // must complete the command line now. If it is sourced, it only registers that function.
     `if [[ "\${funcstack[1]}" == _holdfast ]]; then`,
     '  _holdfast "$@"',
     'else',

@@ -1,6 +1,7 @@
 /**
- * Checks whether this host's API server occasionally closes long-lived connections. Without that, a
- * restarted server gets few clients for days.
+ * Checks whether this host's API server occasionally makes clients reconnect (`--goaway-chance`).
+ * Without that, clients keep their connections for days, so an API server that has restarted gets
+ * few of them back.
  */
 import { readFileSync } from 'node:fs';
 import { type Context, withAgent } from '../../cli-common/context.ts';

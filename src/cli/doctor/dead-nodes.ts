@@ -26,8 +26,8 @@ export function deadNodeChecks({
     return [warn(name, `not checked: ${deadNodes.unknown}`, 'see `holdfast kubernetes status`')];
   const { avoids, marks, steering, filteredKubelets, nodesWithoutMember } = deadNodes.value;
   if (!avoids) return [ok(name, 'steering is turned off by --no-avoid-dead-nodes')];
-  // In a pod, the hint names both the chart's value and the command, because the pod may not have
-  // been installed by the chart.
+  // `option` says how to turn on `--mark-dead-pods`. In a pod it names both the Helm chart's value
+  // and the command, because the pod may have been installed with or without the chart.
   const option = inPod ? `${marksOption(true)}, or ${marksOption(false)}` : marksOption(false);
   const remarks = [ownRemark(steering, marks ? null : option)];
   if (filteredKubelets.length > 0) {
@@ -52,8 +52,9 @@ export function deadNodeChecks({
 }
 
 /**
- * Says whether this node can steer. One that cannot relies on *marks*: with `--mark-dead-pods`, the
- * controller marks a dead node's pods as not ready in Kubernetes.
+ * Says whether this node can steer new connections away from a dead node's pods. If it cannot, the
+ * fallback is `--mark-dead-pods`, with which the controller marks those pods as not ready in
+ * Kubernetes.
  *
  * @param marks how to turn that option on; null if it is on
  */

@@ -21,8 +21,8 @@ export interface AgentFacts {
   /** Why a running agent did not respond; otherwise null. */
   readonly agentError?: string | null;
   /**
-   * Why this host's agent stays out of the cluster, as when its disk is a copy, and the remedy;
-   * null if it takes part.
+   * Set if this host's agent refuses to take part in the cluster, for example because its disk was
+   * copied from another member. The text gives the reason and the remedy.
    */
   readonly aside?: string | null;
 }
@@ -44,13 +44,16 @@ export interface DoctorFacts extends AgentFacts {
     /** The conntrack timeout of an idle established connection. */
     readonly establishedSeconds: number;
   } | null;
-  /** The sysctls that `strictARP` sets; absent unless kube-proxy is in IPVS mode. */
+  /**
+   * The values of arp_ignore and arp_announce, the sysctls that kube-proxy's option `strictARP`
+   * sets. Absent unless kube-proxy is in IPVS mode.
+   */
   readonly kubeIpvsArp?: { readonly ignore: number; readonly announce: number };
   /** Why this host cannot forward outside clients to other nodes' pods, or null. */
   readonly podBridge?: string | null;
   /** An interface whose subnet contains another member. */
   readonly sharedLan?: string | undefined;
-  /** A kubelet runs that picks an IPv6 node IP by itself. */
+  /** Whether this host's kubelet chooses its node IP by itself, and chooses an IPv6 address. */
   readonly kubeletPicksIpv6?: boolean;
   readonly ipForward: boolean;
   readonly ip6Forward: boolean;
@@ -87,7 +90,7 @@ export interface DeadNodeFacts {
 export interface SteeringFacts {
   readonly hasProxy: boolean;
   readonly hasCilium: boolean;
-  /** kube-proxy serves its `/configz`. */
+  /** Whether kube-proxy's settings can be read from its HTTP endpoint `/configz`. */
   readonly hasSettings: boolean;
   /** The error from a dry run of the nftables rules for steering; null if they would load. */
   readonly rulesError: string | null;
@@ -97,8 +100,8 @@ export interface ApiServerFacts {
   /** Whether the API server occasionally makes HTTP/2 clients reconnect (`--goaway-chance`). */
   readonly sendsAway: boolean;
   /**
-   * The frontends whose connections would even out if clients reconnected. Empty if `sendsAway` is
-   * set.
+   * The frontends whose connections are unevenly distributed over the API servers, and would even
+   * out if clients reconnected. Empty if `sendsAway` is set, because clients then do reconnect.
    */
   readonly spread: readonly string[];
 }
@@ -129,9 +132,12 @@ export interface VipFacts {
   readonly sysctls: Readonly<Record<string, number>>;
   /** Other interfaces through which this host replies to some of the VIP's clients. */
   readonly otherWays?: readonly string[];
-  /** The interface of the replies to routed clients, if it is not the VIP's. */
+  /**
+   * The interface through which this host replies to clients behind a router. Set only if that is
+   * not the VIP's interface.
+   */
   readonly replyLink?: string | undefined;
-  /** The VIP's interface has no address of the host itself in the same family. */
+  /** Whether the VIP's interface has no address of the VIP's IP family apart from VIPs. */
   readonly isOnlyAddress?: boolean;
   /** The VIP is in a subnet of its interface. */
   readonly isInSubnet?: boolean;
@@ -153,7 +159,7 @@ export interface PeerFacts {
 export interface DiskFacts {
   readonly path: string;
   readonly freeBytes: number;
-  /** Median and longest of some writes with fdatasync. */
+  /** The median and the longest duration of a few test writes, each followed by fdatasync. */
   readonly fsyncMs: { readonly median: number; readonly max: number };
 }
 
@@ -169,7 +175,10 @@ export interface ForeignFacts {
   readonly chains: Found<readonly ForeignChain[]>;
   /** The input chains that accept the member port and the frontends, as `FAMILY TABLE NAME`. */
   readonly openChains?: readonly string[];
-  /** Other programs' TCX attachments, by VIP interface. */
+  /**
+   * For each interface with a VIP, how many eBPF programs other software has attached to it with
+   * TCX, the kernel's hook for traffic control.
+   */
   readonly programs: Found<readonly { readonly interface: string; readonly count: number }[]>;
   /** VIPs that another program has configured on this host, with their interface. */
   readonly addresses: readonly {

@@ -31,9 +31,9 @@ export function remedyOf(code: FindingCode): string {
 }
 
 /**
- * Turns the agent's findings into checks. These only warn, because judging the findings is the job
- * of `status`. The findings of other hosts all get the name `other-host`, so that a script that
- * selects a check by its name still gets this host's result.
+ * Turns the agent's findings into checks. Each is only a warning here, because it is the job of
+ * `status` to say how severe a finding is. The checks for findings of other hosts are all named
+ * `other-host`. A script that selects a check by any other name thus gets only this host's result.
  */
 export function findingChecks(facts: Pick<DoctorFacts, 'status'>): readonly Check[] {
   const { findings = [], self } = known(facts.status) ?? {};

@@ -27,8 +27,9 @@ export async function openChains(
   const syns = targets.flatMap(({ address, port }): readonly Syn[] => {
     const link = links.find((it) => isNear(address, it))?.name ?? own.name;
     const peers = hosts.filter((it) => it !== own.address && ipFamily(it) === ipFamily(address));
-    // The firewall's rules are evaluated for a SYN from each peer. Without peers, the destination
-    // address also serves as the source, in place of another host of its subnet.
+    // The firewall's rules are evaluated for an imagined SYN from each peer. If there is no peer
+    // yet, the SYN's destination address is used as its source too, to stand for some host in the
+    // same subnet.
     return (peers.length > 0 ? peers : [address]).map((from) => ({ from, link, address, port }));
   });
   using socket = new NetlinkSocket(NETLINK_NETFILTER);

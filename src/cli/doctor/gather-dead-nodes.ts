@@ -19,7 +19,7 @@ import { httpGet, readProxyConfig } from '../../services/holder/proxy-probes.ts'
 import type { DeadNodeFacts, Found, SteeringFacts } from './facts.ts';
 import { PATIENCE_MS } from './patience.ts';
 
-/** Covers two retransmissions of the SYN. */
+/** The timeout for a test connection. It leaves time for two retransmissions of the SYN. */
 const CONNECT_MS: Millis = 4_000;
 
 /** Null without a connection to Kubernetes. Needs root and a leader. */

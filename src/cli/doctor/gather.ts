@@ -62,9 +62,15 @@ import { kubeletPicksIpv6 } from './kubelet.ts';
 import { patiently } from './patience.ts';
 import { otherReplyLink } from './return-path.ts';
 
-/** A neighbor normally replies within a millisecond, but may be busy. */
+/**
+ * How long to wait for a reply to an ARP or NDP probe. A neighbor normally replies within a
+ * millisecond, but may be busy.
+ */
 const PROBE_MS = 200;
-/** Covers the SYN retransmissions after one and three seconds, and a busy peer. */
+/**
+ * The timeout for a test connection. It allows for the SYN retransmissions after one and three
+ * seconds, and for a busy peer.
+ */
 const CONNECT_MS = 5_000;
 /** The number of test writes, and their total time budget. */
 const SYNCS = 5;

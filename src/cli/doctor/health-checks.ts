@@ -1,4 +1,7 @@
-/** Whether the health checks can see readiness, or only get 401 and 403. */
+/**
+ * Checks whether the backends' health checks learn if an API server is ready. They do not if the
+ * server refuses their requests with 401 or 403.
+ */
 import { type Check, warn } from './check.ts';
 import type { DoctorFacts } from './facts.ts';
 

@@ -7,10 +7,13 @@ import type { DoctorFacts, Found } from './facts.ts';
 const MIB = 1024 * 1024;
 const DISK_FAIL_BYTES = 64 * MIB;
 const DISK_WARN_BYTES = 512 * MIB;
-/** An election takes two consecutive syncs: the vote, and the term's first entry. */
+/**
+ * `doctor` warns if an fsync takes longer than this. A slow disk delays a failover twice, because
+ * an election syncs first the vote and then the new leader's first log entry.
+ */
 const FSYNC_WARN_MS = 20;
 const FSYNC_FAIL_MS = 500;
-/** What the agent needs in memory, with room for its heap. */
+/** How much memory the agent should be allowed to lock, including room for its heap. */
 const LOCK_WANTED_BYTES = 256 * MIB;
 /** The oldest tested kernel. */
 const KERNEL_MINIMUM = [5, 10] as const;
@@ -60,13 +63,14 @@ function guardChecks(facts: DoctorFacts): readonly Check[] {
   const checks = guards.list.flatMap(({ name, problem, cure: remedy, slow }): readonly Check[] => {
     const healthy = name === 'fence-ebpf' ? healthyEbpfText(facts) : HEALTHY_GUARD_TEXT[name];
     if (problem === null) return healthy === undefined ? [] : [ok(name, `${healthy}${where}`)];
-    // The probe has this user's privileges, so its failure says nothing about the agent.
+    // `doctor` has tested the guard itself, without root, and was denied. That says nothing about
+    // the agent, which has more privileges.
     if (!isRoot && guards.from === 'probe' && DENIED.test(problem))
       return [warn(name, 'not checked', 'run `sudo holdfast doctor`')];
     if (isDispensable(name, guards.list))
       return [ok(name, `${problem}; if two of them are on the VIP's link, ${remedy}`)];
-    // If a program that the test ran has timed out, it is at least installed, so this is only a
-    // warning.
+    // The test of this guard ran a program that timed out. The program is thus installed, and may
+    // work on a less busy host, so this is only a warning.
     if (slow === true)
       return [warn(name, problem, withLoadHint(load, remedy ?? 'run doctor again'))];
     const asRoot = isRoot || guards.from === 'agent' ? '' : 'run doctor as root to be sure; ';
@@ -113,8 +117,8 @@ function capabilities({ missingCapabilities, isRoot }: DoctorFacts): Check {
 }
 
 /**
- * Checks how much memory the agent may lock. The systemd unit's limit counts first. The limit of
- * the shell that runs `doctor` is used only if the unit does not lift it.
+ * Checks how much memory the agent may lock. If the systemd unit lifts the limit, the check passes.
+ * Otherwise it judges by the limit of the shell in which `doctor` runs.
  */
 function memoryLock({ lockableBytes, unit, inPod, kernelRelease }: DoctorFacts): Check {
   const name = 'memory-lock';

@@ -19,13 +19,14 @@ import { serviceChecks, servicesOnlyChecks } from './services.ts';
 
 const DAY_MS = 86_400_000;
 /**
- * A certificate is renewed at two thirds of its lifetime, so at this fraction its renewal is
- * overdue.
+ * A certificate is normally renewed after two thirds of its lifetime. If it is still in use after
+ * this larger fraction, its renewal is overdue.
  */
 const RENEWAL_OVERDUE_SHARE = 0.75;
 /**
  * How long conntrack should keep an idle connection. A Kubernetes watch may be idle for an hour,
- * and Linux sends its first TCP keepalive after two.
+ * and Linux sends its first TCP keepalive only after two hours. This is a little longer, so that
+ * conntrack forgets neither kind of connection.
  */
 const IDLE_WANTED_SECONDS = 7_800;
 /** Above this utilization, the conntrack table is close to rejecting connections. */
@@ -33,7 +34,8 @@ const CONNTRACK_SHARE = 0.8;
 /** The values of arp_ignore that can suppress replies for a VIP on its own interface. */
 const ARP_IGNORE = { otherSubnets: 2, hostScope: 3, all: 8 } as const;
 /**
- * With a lower arp_announce, the holder uses the VIP as the sender of ARP requests on other links.
+ * The lowest safe value of the sysctl arp_announce. With a lower one, the holder may give the VIP
+ * as the sender's address in ARP requests on links other than the VIP's.
  */
 const ARP_ANNOUNCE_WANTED = 2;
 /**
@@ -200,16 +202,17 @@ function arpChecks(vip: VipFacts, { agentRuns }: DoctorFacts): readonly Check[] 
 
 function answersArp({ isRouted, isInSubnet, isOnlyAddress }: VipFacts, ignore: number): boolean {
   if (ignore === ARP_IGNORE.all) return false;
-  // For a routed VIP, the router sends ARP requests only for the host's own address, and never for
-  // the VIP.
+  // arp_ignore cannot harm a routed VIP, because the router sends ARP requests only for the host's
+  // own address, and never for the VIP.
   if (isRouted) return true;
   if (ignore === ARP_IGNORE.otherSubnets) return isInSubnet === true;
   return ignore !== ARP_IGNORE.hostScope || isOnlyAddress !== true;
 }
 
 /**
- * Warns if strict rp_filter drops some clients. A running agent relaxes the setting itself if it is
- * permitted to, so this warns only if the setting is still strict while an agent runs.
+ * Warns if strict rp_filter drops the packets of some clients. An agent relaxes that setting when
+ * it runs, if it is permitted to. A strict setting is therefore a problem only if an agent is
+ * running and has not relaxed it.
  */
 function reversePathCheck(
   { interface: link, sysctls, otherWays = [] }: VipFacts,
@@ -340,7 +343,8 @@ function certificates(facts: DoctorFacts): readonly Check[] {
   }
   const caEnds = found.value.find(({ isCa }) => isCa)?.notAfterMs ?? Number.POSITIVE_INFINITY;
   return found.value.map(({ what, isCa, notBeforeMs, notAfterMs }) => {
-    // No certificate outlasts the CA. If this one ends with the CA, renewing it would not help.
+    // No certificate is valid for longer than its CA. If this one expires together with the CA, a
+    // renewed one would too, so the CA must be rotated instead.
     const remedy = notAfterMs >= caEnds ? 'holdfast cert rotate-ca' : 'holdfast cert renew';
     const days = Math.floor((notAfterMs - wallNowMs) / DAY_MS);
     const until = `${what} is valid until ${new Date(notAfterMs).toISOString()}, ${days} days`;
@@ -445,7 +449,7 @@ function chainProblem(
   const which = `${family} ${table} ${name}`;
   const id = 'foreign-rules';
   if (family === 'arp') {
-    // Calico's table concerns only the interfaces of pods.
+    // Calico's ARP table needs no warning, because it filters only the interfaces of pods.
     if (table === 'calico-arp' && policy === 'accept') return null;
     return warn(id, `the chain ${which} filters ARP`, 'check that it accepts ARP for the VIP');
   }

@@ -1,4 +1,7 @@
-/** Finds the control-plane VIPs whose replies to routed clients take another interface. Pure. */
+/**
+ * Finds the control-plane VIPs whose replies to *routed clients*, those behind a router, leave
+ * through another interface than the VIP's. A firewall may drop such replies. Pure.
+ */
 import { inSubnet, ipFamily } from '../../base/ip.ts';
 import type { Link, LinkAddress } from '../../vip/ports.ts';
 import { type Check, warn } from './check.ts';

@@ -1,4 +1,7 @@
-/** Warns of a firewall file that contains our tables. Pure. */
+/**
+ * Warns if a saved firewall ruleset contains Holdfast's nftables tables, because loading the file
+ * would restore outdated copies of them. Pure.
+ */
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
 import { type Check, warn } from './check.ts';
 
@@ -18,7 +21,10 @@ export function savedFirewall({ file, tables }: SavedTables): Check {
   );
 }
 
-/** In the output of `nft list ruleset`, a table ends with the first brace that begins a line. */
+/**
+ * A sed command that deletes these tables from a file that was saved with `nft list ruleset`. In
+ * such a file, a table ends at the first closing brace that begins a line.
+ */
 function removalCommand(file: string, tables: readonly string[]): string {
   const quoted = /^[\w./-]+$/.test(file) ? file : `'${file.replaceAll("'", "'\\''")}'`;
   return `sed -E -i '/^table [a-z]+ (${tables.join('|')}) [{]/,/^[}]/d' ${quoted}`;

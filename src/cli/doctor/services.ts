@@ -84,8 +84,9 @@ export function serviceChecks(
 }
 
 function bridgeChecks({ vips }: ServicesStatus, cause: DoctorFacts['podBridge']): readonly Check[] {
-  // Such a bridge harms only `Cluster` Services. The warning also appears while there is no Service
-  // yet, because `Cluster` is the default policy.
+  // A bridge that drops the traffic for other nodes' pods harms only `Cluster` Services, so there
+  // is no warning if all Services are `Local`. If there is no Service yet, the warning is given,
+  // because `Cluster` is the default policy.
   const areAllLocal = vips.length > 0 && vips.every(({ policy }) => policy === 'Local');
   if (cause == null || areAllLocal) return [];
   return [warn('service-bridge', bridgeText(cause), remedyOf('service-bridge'))];

@@ -17,7 +17,10 @@ const MAX_PAGES = 64;
 export class Reader {
   readonly #clock: Clock;
   readonly #positions = new Map<string, number>();
-  /** Each member's clock offset, from the fastest reply, which is the most accurate. */
+  /**
+   * How far each member's clock is ahead of this host's. The estimate comes from the member's
+   * fastest reply so far, because network delay distorts that one least.
+   */
   readonly #ahead = new Map<string, { readonly ms: Millis; readonly tookMs: Millis }>();
   /** The last warning printed for each member. */
   readonly #reported = new Map<string, string>();

@@ -17,7 +17,8 @@ export interface ActiveConnection extends KubernetesConnection {
   /** The ID of this Holdfast cluster. */
   readonly clusterId: string;
   /**
-   * Whether the Helm chart's voter pods have made the connection. They would undo any change to it.
+   * Whether the Helm chart's voter pods have connected Holdfast to Kubernetes. If so, they would
+   * undo any change that a command makes to the connection.
    */
   readonly isOfChart: boolean;
   /** The Services that have VIPs. */
@@ -47,9 +48,9 @@ export async function activeConnection(agent: Operations): Promise<ActiveConnect
 }
 
 /**
- * Detects a kubeconfig for the wrong cluster. If its cluster has none of the Services that now have
- * VIPs, returns the names of those Services, and otherwise null. A cluster's URL and CA can change,
- * but the UIDs of its Services identify it.
+ * Detects a kubeconfig for the wrong Kubernetes cluster, by looking there for the Services that now
+ * have VIPs. If it finds none of them, it returns their names, and otherwise null. The Services'
+ * UIDs identify a cluster better than its URL or CA, which can change.
  */
 export async function missingServices(
   { served }: ActiveConnection,
@@ -70,8 +71,9 @@ export async function isSameCluster(
   const hasSameCa = caCertificate.trim() === active.caCertificate.trim();
   if (hasSameCa && server === active.server) return true;
   if (active.served.some(({ uid }) => uids.has(uid))) return true;
-  // The same CA alone proves nothing: many clusters use the system's trust store, and some share a
-  // CA. So the CA must be given explicitly, and the ServiceAccount must not belong to another
+  // An equal CA does not prove that this is the same Kubernetes cluster. Many clusters have no CA
+  // of their own and use the system's trust store, so an empty CA does not count. And some clusters
+  // share a CA, so it also does not count if Holdfast's ServiceAccount there belongs to another
   // Holdfast cluster.
   if (!hasSameCa || caCertificate === '') return false;
   return [undefined, active.clusterId].includes(await accountOwner(kubeconfig));

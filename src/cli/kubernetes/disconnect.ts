@@ -1,4 +1,8 @@
-/** `holdfast kubernetes disconnect`. It checks the kubeconfig before it releases a VIP. */
+/**
+ * `holdfast kubernetes disconnect`: releases the Service VIPs, and deletes Holdfast's
+ * ServiceAccount. The kubeconfig is checked first, so that a wrong one stops the command before any
+ * VIP is released.
+ */
 
 import { describeError, OperatingError } from '../../base/errors.ts';
 import {
@@ -90,9 +94,10 @@ async function usableKubeconfig(
     }
     return unlessTakenOver(context, active.clusterId, given);
   }
-  // Without `--kubeconfig`, the account is left in two cases. If Holdfast is not connected, nothing
-  // shows that the account belongs to this Holdfast cluster. And the Helm chart's account belongs
-  // to the chart.
+  // Without `--kubeconfig`, the ServiceAccount is not deleted in two cases:
+  // - Holdfast is not connected, so nothing shows that the account belongs to this Holdfast
+  //   cluster.
+  // - The Helm chart has made the connection, so the account belongs to the chart.
   if (active === null || active.isOfChart) return null;
   try {
     const found = findKubeconfig(context);

@@ -14,7 +14,10 @@ export const kubeconfigFlag = [
   `administrator kubeconfig, never stored ${kubeconfigDefault}`,
 ] as const;
 
-/** The host's own cluster comes before ~/.kube/config, whose context may be any cluster. */
+/**
+ * Prefers the kubeconfig of the distribution that is installed on this host to ~/.kube/config,
+ * whose current context may point at any cluster.
+ */
 export function findKubeconfig(
   { environment, terminal }: Pick<Context, 'environment' | 'terminal'>,
   exists: (path: string) => boolean = existsSync,

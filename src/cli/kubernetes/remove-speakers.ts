@@ -1,7 +1,8 @@
 /**
- * `holdfast kubernetes remove-speakers`: undoes `add-speakers`, including the keys on the workers.
- * The DaemonSet first replaces each agent with a pod that resets its node. The command can be
- * repeated after any failure, because it deletes that DaemonSet last.
+ * `holdfast kubernetes remove-speakers`: undoes `add-speakers`, and also deletes the speakers' keys
+ * from the workers. For that, it changes the speakers' DaemonSet to replace each agent with a pod
+ * that resets its node. The DaemonSet is deleted last, so after any failure a repeated command
+ * finds it and can continue.
  */
 
 import type { V1DaemonSet } from '@kubernetes/client-node';

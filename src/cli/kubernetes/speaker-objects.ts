@@ -116,15 +116,18 @@ export async function areOwnSpeakers(
       .trim();
   const clusterId = read('clusterId') || daemonSet?.metadata?.annotations?.[clusterIdKey];
   if (clusterId === (await clusterIdOf(agent))) return true;
-  // The CA hash decides if the cluster ID does not match. A Secret that was written by hand need
-  // not have the ID, and `holdfast snapshot restore` changes the ID.
+  // The cluster ID is missing or differs, but the speakers may still be ours: a Secret that was
+  // written by hand need not have the ID, and `holdfast snapshot restore` gives a cluster a new
+  // one. So the CA hash decides, if the Secret has one.
   if (read('caHash') !== '') return read('caHash') === (await agent.caStatus()).caHash;
   return clusterId ? false : null;
 }
 
 /**
- * Throws if the speaker pods belong to another Holdfast cluster. They count as ours if this cluster
- * has connected to Kubernetes in place of that one, because it then takes over the speakers too.
+ * Throws if the speaker pods were set up for another Holdfast cluster, unless our cluster has
+ * replaced that cluster, as after a rebuild. Our cluster counts as the replacement if it now owns
+ * the controller's ServiceAccount, which `kubernetes connect` takes over. It may then take over the
+ * speakers too.
  */
 export async function refuseOtherSpeakers(
   agent: Operations,
@@ -136,9 +139,9 @@ export async function refuseOtherSpeakers(
   if (areOwn === true) return;
   const owner = await accountOwner(kubeconfig);
   if (owner === (await clusterIdOf(agent))) return;
-  // The ServiceAccount names no owner if version 0.7.0 or earlier has connected. As long as
-  // Holdfast is connected, `refuseOtherCluster` has already checked that the kubeconfig is the
-  // right one.
+  // A ServiceAccount that was created by Holdfast 0.7.0 or earlier names no owner. It counts as
+  // ours if our cluster is connected to Kubernetes, because `refuseOtherCluster` has then checked
+  // that the kubeconfig names the connected Kubernetes cluster.
   if (owner === undefined && (await agent.kubernetesStatus()).connected) return;
   throw otherOwner(kubeconfig, 'the speakers');
 }

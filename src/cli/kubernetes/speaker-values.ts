@@ -9,9 +9,9 @@ import { agentContainer, wiping } from '../manifest/resources.ts';
 import { type Values, valuesSchema } from '../manifest/values.ts';
 
 /**
- * The annotation on the DaemonSet that names the speakers' Secret. The name is normally in the
- * pods' flag `--join-secret`, but `remove-speakers` replaces the pods with ones that lack this
- * flag.
+ * The annotation on the DaemonSet that names the speakers' Secret. The name is normally read from
+ * the pods' flag `--join-secret`. But `remove-speakers` replaces the pods with ones that lack this
+ * flag, so it keeps the name in this annotation.
  */
 export const joinSecretKey = 'holdfast.io/join-secret';
 

@@ -1,4 +1,7 @@
-/** `holdfast kubernetes add-speakers`: the chart's speaker pods, for a cluster under systemd. */
+/**
+ * `holdfast kubernetes add-speakers`: adds speakers to a cluster whose voters run under systemd.
+ * The speakers run in the same pods that the Helm chart would create.
+ */
 
 import type { V1DaemonSet, V1Namespace } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
@@ -53,7 +56,10 @@ export function imageValues(text: string): Pick<Values['image'], 'repository' | 
   return { repository, tag, digest };
 }
 
-/** Running speakers keep their repository, unless `--image` or the file of values names one. */
+/**
+ * Chooses the speakers' image. If speakers already run, their image repository is kept, unless
+ * `--image` or the values file names another.
+ */
 export function imageOf(
   image: string | undefined,
   isInFile: boolean,
@@ -182,8 +188,9 @@ async function invite(api: Api, agent: Operations, metadata: SecretName): Promis
       Buffer.from(value).toString('base64'),
     ]),
   );
-  // The Secret is written before the token is registered. If the write keeps failing, repeated
-  // attempts then do not fill the cluster's table of tokens.
+  // The token is written to the Secret first, and only then registered with Holdfast. In the other
+  // order, each attempt whose write fails would leave an unused token, until the cluster's table of
+  // tokens is full.
   await apply(api, { apiVersion: 'v1', kind: 'Secret', metadata, data });
   const description = invitationDescription(metadata);
   const request = { token, ttlMs: tokenTtlMs.high, uses: null, description };

@@ -48,9 +48,10 @@ const agentConfigDirectory = '/run/settings';
 
 const takesTurnsKey = 'holdfast.io/takes-turns';
 /**
- * Whether this upgrade replaces speaker pods of 0.4.0. Newer pods wait for each other before they
- * stop, and their DaemonSet has this annotation. The pods of 0.4.0 do not wait, so they keep their
- * connections only if the rollout stops one at a time.
+ * Whether this upgrade replaces speaker pods of Holdfast 0.4.0, which shows in their DaemonSet's
+ * lack of the annotation above. Newer pods take turns to stop, so a rollout may ask several of them
+ * to stop at once. The pods of 0.4.0 do not, so the rollout must replace them one at a time, or
+ * connections would break.
  */
 const replacesOldPods = lacksAnnotation('holdfast-speaker', takesTurnsKey);
 const PRE_STOP_SECONDS = 120;
@@ -142,11 +143,13 @@ function container(role: Role, flags: readonly unknown[]): Readonly<Record<strin
       when(apiHost, { name: 'KUBERNETES_SERVICE_HOST', value: apiHost }),
       when(apiHost, { name: 'KUBERNETES_SERVICE_PORT', value: text`${value('apiServer.port')}` }),
     ],
-    // As a host port, it also keeps a voter and a speaker off the same node.
+    // The pod uses the host's network, so this port is also a host port. Declaring it therefore
+    // keeps Kubernetes from putting a voter and a speaker on the same node.
     ports: [{ name: 'http', containerPort: port }],
     resources: merged(dict({ requests }), value('resources')),
-    // An agent that fails this probe hangs, and cannot ask the leader for its turn to stop. So it
-    // gets a short grace period, without the time for the preStop hook.
+    // The pod's usual grace period includes time for the preStop hook, which waits for the leader's
+    // permission to stop. An agent that fails the liveness probe hangs and cannot ask for that
+    // permission, so it gets a shorter grace period.
     livenessProbe: { ...agentContainer.livenessProbe, terminationGracePeriodSeconds: STOP_SECONDS },
     // The pod becomes unready only after five minutes of failures. A rolling update replaces all
     // unready pods at once, so a short loss of quorum must not make them unready.
@@ -162,7 +165,10 @@ function container(role: Role, flags: readonly unknown[]): Readonly<Record<strin
   };
 }
 
-/** Talos allows writes only below /var, so agent.yaml shares the data directory. */
+/**
+ * The container's volumes. agent.yaml is kept in the host's data directory, because Talos Linux
+ * allows writes only below /var.
+ */
 function mounts(): readonly Mount[] {
   const paths = pathsFor(null);
   const source = hostPath(value('dataDir'), 'DirectoryOrCreate');
@@ -196,8 +202,9 @@ function placementOf(role: Role): object {
 }
 
 /**
- * The DaemonSet for the value `wipe`, whose pods delete each node's keys and data. It has the name
- * of the agents' DaemonSet, so that each of its pods replaces an agent.
+ * The DaemonSet that is installed if the chart's value `wipe` is set. Its pods delete each node's
+ * keys and data. It has the same name as the agents' DaemonSet, so that each of its pods replaces
+ * an agent.
  */
 function wipingDaemonSet(role: Role): object {
   const { name, image, imagePullPolicy, securityContext, ports } = container(role, []);
@@ -223,8 +230,8 @@ function daemonSet(role: Role, flags: readonly unknown[]): object {
     terminationGracePeriodSeconds: PRE_STOP_SECONDS + STOP_SECONDS,
     ...placementOf(role),
   };
-  // The agent's settings are passed in an annotation. A change of it restarts the pods, which a
-  // change of a ConfigMap would not.
+  // The agent's settings are passed in an annotation of the pod, so that changing them restarts the
+  // pods. Changing a ConfigMap would restart nothing.
   const annotations = merged(
     value('podAnnotations'),
     dict({ [agentConfigKey]: json(agentConfig) }),
@@ -266,7 +273,8 @@ function voters(): readonly object[] {
       ...ownObjectRules('', 'secrets', ['holdfast-voter', 'holdfast-speaker']),
       ...ownObjectRules('', 'configmaps', ['holdfast-cluster']),
       ...ownObjectRules('coordination.k8s.io', 'leases', ['holdfast-founder']),
-      // Without names, the rule would allow every Secret.
+      // The rule is left out if no Secret with a password is named, because an empty
+      // `resourceNames` would allow reading every Secret.
       when(passwords, {
         apiGroups: [''],
         resources: ['secrets'],

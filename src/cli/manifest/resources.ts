@@ -102,8 +102,8 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
       mountPath: '/host/proc/sys/net',
       source: hostPath('/proc/sys/net', 'Directory'),
     },
-    // The whole directory is mounted, and not the device. A node without /dev/net/tun then still
-    // starts the pod, and lacks only the features that use the device.
+    // The pod needs only /dev/net/tun, but mounts the whole directory. That way it also starts on a
+    // node without the device, and lacks only the features that use the device.
     { name: 'tun', mountPath: '/dev/net', source: hostPath('/dev/net', 'DirectoryOrCreate') },
     { name: 'tmp', mountPath: '/tmp', source: { emptyDir: {} } },
   ];
@@ -111,8 +111,8 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
   return {
     hostNetwork: true,
     priorityClassName: 'system-node-critical',
-    // This is the value of system-node-critical. It is spelled out because the kubelet does not
-    // look up the class for a static pod.
+    // This is the number of the priority class system-node-critical. It is given here because the
+    // kubelet does not look up a static pod's priority class.
     priority: 2_000_001_000,
     automountServiceAccountToken: false,
     enableServiceLinks: false,

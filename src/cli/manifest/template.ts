@@ -1,7 +1,8 @@
 /**
- * Kubernetes objects with placeholders for settings. `render` fills them in, and the chart
- * generator writes them as Go templates. Each expression is therefore defined in both languages.
- * Pure.
+ * Describes Kubernetes objects with *expressions*, which are placeholders for the chart's values.
+ * The objects have two uses: `render` fills in the values directly, and the chart generator writes
+ * the objects as Helm's Go templates. Each expression is therefore defined twice, in TypeScript and
+ * as Go template text. Pure.
  */
 
 import { splitRanges } from '../../cluster/spec/pools.ts';
@@ -64,9 +65,10 @@ export function lacksAnnotation(daemonSet: string, key: string): Expression {
 }
 
 /**
- * The expression for one of the chart's values. The template repeats the value's default, because
- * Helm removes a key that is left blank, and `--reuse-values` omits the keys that the previous
- * chart did not have.
+ * The expression for one of the chart's values. Its Go template has the value's default as a
+ * fallback, although values.yaml has it too. The key can be missing for two reasons: Helm removes a
+ * key that the user leaves blank, and `--reuse-values` omits the keys that the previous chart did
+ * not have.
  */
 export function value(path: Path<Values>): Expression {
   const select = (parent: unknown, key: string): unknown =>

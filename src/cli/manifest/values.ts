@@ -1,6 +1,7 @@
 /**
- * The settings of the Helm chart and of `holdfast manifest install`. The chart's values.yaml and
- * values.schema.json are generated from them, so patterns must also be valid in Go.
+ * The schema of the settings of the Helm chart and of `holdfast manifest install`. The chart's
+ * values.yaml and values.schema.json are generated from it. Helm is written in Go, so each regular
+ * expression here must also be valid in Go.
  */
 import * as z from 'zod';
 import { agentSchema } from '../../config/agent-config.ts';

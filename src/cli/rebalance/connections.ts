@@ -16,7 +16,8 @@ export async function connectionsTo(agent: Operations, server: string): Promise<
   for (const { name, backends } of frontends) {
     const own = backends.find((backend) => backend.name === server);
     if (own === undefined) continue;
-    // Older members report their relayed connections only in the status.
+    // Members of an older version leave the connections of the `relay` data path out of their
+    // answer to `counted`, but include them in the status. So the larger figure is used.
     const reported = own.connections ?? 0;
     all += Math.max(reported, (await counted(asked, name, names)).get(server) ?? 0);
   }
@@ -31,7 +32,8 @@ async function counted(
   try {
     return await members.count(frontend, names);
   } catch (error) {
-    // The local agent is an older version.
+    // A local agent of an older version cannot count connections. The caller then uses the figure
+    // from the status.
     if (errorCode(error) !== 'not-supported') throw error;
     return new Map();
   }

@@ -39,8 +39,8 @@ export class Members {
   }
 
   /**
-   * Ends idle connections on one member after the other, for each server at most as many as
-   * `surplus` gives. Resolves with the number that was ended for each server.
+   * Ends idle connections, asking one member after the other. `surplus` limits how many are ended
+   * for each server. Resolves with the number that was ended for each server.
    */
   async end(
     frontend: string,

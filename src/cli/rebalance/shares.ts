@@ -40,8 +40,9 @@ export function sharesOf(
 export function areEven(shares: readonly Share[]): boolean {
   return shares.every(({ fair, surplus, connections }) => {
     const chance = Math.sqrt(fair);
-    // A server's deficit is checked too, because the connections that it lacks may be spread as
-    // small surpluses over several other servers.
+    // A server with far too few connections also counts as an imbalance. The surpluses alone could
+    // miss it, because the connections that it lacks may be spread thinly over several other
+    // servers.
     return surplus <= chance && fair - connections <= 2 * chance;
   });
 }

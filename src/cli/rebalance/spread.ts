@@ -1,6 +1,7 @@
 /**
- * Rebalances one frontend in several passes. Reconnecting clients are spread over all servers, so
- * each pass removes only part of the imbalance.
+ * Rebalances one frontend, by ending connections to the servers that have too many. Some of those
+ * clients reconnect to the same servers, so one pass removes only part of the imbalance, and
+ * several passes are made.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
@@ -8,7 +9,10 @@ import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { Members, Surplus } from './members.ts';
 import { areEven, type Share, sharesOf } from './shares.ts';
 
-/** Time for clients to reconnect and for workers to report their counts. */
+/**
+ * The pause after a pass, in which clients reconnect and the load balancer's worker processes
+ * report their new connection counts.
+ */
 const SETTLE_MS: Millis = 4_000;
 const SECOND_MS: Millis = 1_000;
 const PROGRESS_EVERY_MS: Millis = 10_000;
@@ -17,7 +21,10 @@ const PROGRESS_EVERY_MS: Millis = 10_000;
  * imbalance, so little is left after this many.
  */
 const PASSES_MAX = 20;
-/** Passes without progress are retried, because active connections may become idle. */
+/**
+ * The command gives up after this many passes without progress. It tries more than once, because
+ * only idle connections are ended, and an active one may become idle.
+ */
 const MAX_ROUNDS_WITHOUT_PROGRESS = 3;
 
 export interface SpreadDeps {
@@ -112,7 +119,10 @@ async function endSome(
   }
 }
 
-/** One second's quota, taken in turn from each server with a surplus. */
+/**
+ * Chooses the connections to end in the next second: up to `rate`, taken in turn from each server
+ * that still has too many.
+ */
 export function portionOf(left: ReadonlyMap<string, number>, rate: number): Surplus {
   const portion = new Map<string, number>();
   for (let taken = 0; taken < rate; ) {

@@ -1,4 +1,7 @@
-/** `--for`: finds this host's Kubernetes distribution, and words its next steps. */
+/**
+ * The flag `--for`: finds this host's Kubernetes distribution, such as k3s, and describes the next
+ * steps for installing it behind the VIP.
+ */
 
 import { existsSync } from 'node:fs';
 import { Option } from 'commander';

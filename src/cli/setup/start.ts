@@ -82,7 +82,8 @@ export async function finishSetup(
   let [api, isFirst] = [created, created !== null];
   if (options.now === true) {
     context.terminal.err('starting the agent …\n');
-    // Without --no-block, a call from another unit, such as cloud-init, could deadlock.
+    // Without `--no-block`, systemctl waits for the agent's unit to start. That could deadlock if
+    // this command itself runs in a systemd unit, such as cloud-init's.
     await systemctl('enable', '--now', '--no-block', unit).catch((cause: unknown) => {
       throw notStarted(`systemctl failed: ${describeError(cause)}`);
     });
@@ -99,14 +100,14 @@ export async function finishSetup(
 }
 
 /**
- * Writes the distribution's name into the marker file that exists until the cluster's first API
- * server is healthy. `status` can then name that distribution's next step.
+ * A new cluster has a marker file until its first API server is healthy. This writes the
+ * distribution's name into that file, so that `status` can say how to install that distribution.
  */
 async function noteDistribution(options: StartOptions, name: string): Promise<void> {
   const { socket, ...paths } = pathsOf(options);
   const mark = firstServerMark(paths);
-  // The file is written only while no agent runs. An agent may delete it at any moment, and this
-  // write must not create it again.
+  // The file is written only while no agent runs. A running agent could delete the file between the
+  // check and the write, and the write would then wrongly create it again.
   if (existsSync(mark) && !existsSync(socket)) await writeFile(mark, name);
 }
 

@@ -27,8 +27,8 @@ export interface Gathered {
 }
 
 /**
- * The most characters in one part. This is a last resort: the functions that read the parts have
- * lower limits, and choose better what to cut.
+ * The most characters in one part. Cutting a part here is a last resort. The functions that read
+ * the parts have lower limits of their own, and know better what to leave out.
  */
 export const MAX_PART = 4 * 1024 * 1024;
 

@@ -63,7 +63,7 @@ export function kernelDeps(places: Places, paths: Paths): readonly Part[] {
         ]),
     },
     {
-      // This file name has been released with the British spelling, so it keeps it.
+      // The name keeps its British spelling, because released versions use it.
       name: 'neighbours.txt',
       what: 'neighbor entries for the VIPs',
       read: async () => {

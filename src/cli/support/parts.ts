@@ -1,4 +1,7 @@
-/** The parts of a support bundle. A source of several parts is queried once. */
+/**
+ * Lists the parts of a support bundle. If several parts come from the same source, that source is
+ * queried only once.
+ */
 
 import { type Context, type OutputOptions, pathsOf, withAgent } from '../../cli-common/context.ts';
 import { agentDocument } from '../../config/agent-config.ts';

@@ -14,7 +14,10 @@ const names = [
   'authorization',
   '(?<![a-z])(?:pass|pwd)(?![a-z])',
 ].join('|');
-/** What may appear between such a name and its value: `PASSWORD_FILE`, `"token"`. */
+/**
+ * Matches what may follow a word such as `password` or `token` before its value begins: the `_FILE`
+ * of `PASSWORD_FILE`, or the closing quote of `"token"`.
+ */
 const rest = '[\\w-]{0,40}["\']?';
 const pem = '[A-Z ]{0,20}PRIVATE KEY-----';
 const quoted = `\\\\{0,4}"[^"\\n]{0,4000}"?|\\\\{0,4}'[^'\\n]{0,4000}'?`;

@@ -11,12 +11,15 @@ export type Platform = 'systemd' | 'pod';
 
 export interface Definition {
   readonly severity: Severity;
-  /** `host`: it concerns the member that reports it. `cluster`: any member may report the same. */
+  /**
+   * `host`: the finding is about the member that reports it. `cluster`: it is about the cluster as
+   * a whole, so several members may report the same finding.
+   */
   readonly scope: 'host' | 'cluster';
   /**
-   * Whether the other members also show this finding in their `status`: when `any` member reports
-   * it, or only when the `leader` does. Omit it if every member can detect the problem by itself,
-   * or if no client is affected.
+   * Whether a member that detects this finding passes it on, so that the other members show it in
+   * their `status` too. With `any`, every member passes it on, and with `leader`, only the leader
+   * does. Omit this if every member can detect the problem by itself, or if no client is affected.
    */
   readonly sharedBy?: 'any' | 'leader';
   /** What the finding means, as docs/reference/findings.md explains it. */
@@ -33,9 +36,9 @@ export function anywhere(remedy: string): Definition['remedy'] {
 }
 
 /**
- * Added to remedies that blame a non-member for using a VIP. Suppose that the reporting host was
- * restored from a backup made before the rightful holder joined. It then wrongly takes that holder
- * for a non-member.
+ * A caveat for remedies that blame a host outside the cluster for using a VIP. The blame can be
+ * wrong: if the reporting host was restored from a backup made before the rightful holder joined,
+ * it does not know that the holder is a member.
  */
 export const unlessRolledBack =
   'but if that host has joined this cluster, the reporting host may have been rolled back, as to ' +

@@ -9,7 +9,8 @@ export interface Finding {
   readonly code: string;
   /**
    * What the finding concerns, such as a VIP or a member's name. It tells findings with the same
-   * code apart. The subject `*` stands for all subjects that are not listed on their own.
+   * code apart. A finding with the subject `*` covers every subject that has no finding of its own
+   * with this code.
    */
   readonly subject: string;
   readonly severity: Severity;
@@ -84,7 +85,10 @@ export function lineOf({ message, remedy }: Pick<Finding, 'message' | 'remedy'>)
   return remedy === '' ? message : `${message}; ${remedy}`;
 }
 
-/** A warning from a member before 0.7.0, whose text already includes any remedy. */
+/**
+ * Wraps a warning from a member that runs a release before 0.7.0. Such a member sends plain text
+ * without a code, and the text already includes any remedy.
+ */
 export function unclassified(text: string, host: string, severity: Severity): Finding {
   const code: FindingCode = 'unclassified';
   const source = { scope: 'cluster', host, shared: false } as const;

@@ -13,10 +13,16 @@ import { problemText } from '../status/services.ts';
 import type { ClusterView } from '../view.ts';
 import type { Detection } from './finding.ts';
 
-/** With other values of arp_ignore, the kernel answers for the addresses of other interfaces. */
+/**
+ * The values of the sysctl arp_ignore with which an interface answers no ARP request for the
+ * addresses of other interfaces.
+ */
 const STRICT_ARP_IGNORE: readonly number[] = [1, 2, 8];
 const STRICT_ARP_ANNOUNCE = 2;
-/** The kernel evicts entries to make room, so a full table rarely shows its exact limit. */
+/**
+ * The conntrack table counts as full at this fraction of its limit. The kernel evicts entries to
+ * make room, so even a full table rarely reaches the exact limit.
+ */
 const CONNTRACK_FULL_RATIO = 0.99;
 const MAX_NAMED_VIPS = 10;
 const MAX_PROBLEMS = 3;
@@ -24,7 +30,10 @@ const MAX_PROBLEMS = 3;
 export interface HostSettings {
   readonly holdsControlPlaneVip: () => boolean;
   readonly heldServiceVips: () => readonly string[];
-  /** The interface on which clients resolve a Service VIP; null if it is routed or has none. */
+  /**
+   * The interface on which clients send ARP requests for a Service VIP; null if the VIP is routed
+   * or has no interface.
+   */
   readonly linkOf: (vip: Allocation) => string | null;
   readonly serviceProblems: () => ServicesStatus['problems'];
   readonly hasKubeIpvsDevice: () => boolean;
@@ -105,13 +114,15 @@ function reversePath(served: readonly Allocation[], host: HostSettings): Detecti
 }
 
 /**
- * Reports the `Cluster` Services that this host holds while its bridge keeps it from forwarding
- * clients to other nodes' pods. A Service is not affected if all of its pods run on this host.
+ * Reports the `Cluster` Services that this host holds while a bridge on this host keeps it from
+ * forwarding clients to other nodes' pods. A Service is not affected if all of its pods run on this
+ * host.
  *
- * The replicated state does not say where the pods run, so that is inferred from the SYN probes
- * with which the members test each other. A member fails this test only if another member answers
- * every SYN. If all other Nodes have failed, the member that answers is this host. With such a
- * bridge, it can answer every SYN only if it has all the pods.
+ * The replicated state does not say where the pods run, so `hasAllPods` infers it from a test in
+ * which the members send each other SYNs for the VIP. A member is recorded as failing that test
+ * only if some other member has answered every SYN. So if all other Nodes are recorded as failing,
+ * this host has answered every SYN. With such a bridge, that is possible only if all the pods run
+ * here.
  */
 function bridge(
   { state, selfId }: View,
@@ -135,9 +146,9 @@ function bridge(
 }
 
 /**
- * Picks those of this host's reasons for not holding Service VIPs that the other members should
- * show too. These are the reasons that concern a VIP without a holder, or that keep this host from
- * holding any VIP (the subject `*`).
+ * This host may have several reasons why it cannot hold certain Service VIPs. This picks the
+ * reasons that the other members should show too: those that concern a VIP which now has no holder,
+ * and those that keep this host from holding any VIP (the subject `*`).
  */
 function missedVips({ state, selfId }: View, host: HostSettings): Detection[] {
   const problems = host.serviceProblems();

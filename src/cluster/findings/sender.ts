@@ -16,8 +16,8 @@ export interface SenderDeps {
 export class FindingsSender {
   readonly #deps: SenderDeps;
   /**
-   * The last report that was sent. Null if the leader may have a different one, such as that of
-   * this host's previous agent.
+   * The last report that was sent to the leader. Null if this host does not know which report the
+   * leader has. After a restart, for example, the leader may still have the previous agent's.
    */
   #sent: { readonly term: number; readonly text: string } | null = null;
   #isSending = false;
@@ -29,8 +29,9 @@ export class FindingsSender {
   /** @param own called only if there is a leader to send the result to */
   check(own: () => readonly Finding[]): void {
     const { selfId: nodeId, leader, term, quorum } = this.#deps.view();
-    // After a loss of quorum, a report with findings is sent again. The leader may return in the
-    // same term without it, if its disk was rolled back.
+    // After a loss of quorum, the last report is sent again unless it was empty. The leader's disk
+    // may have been rolled back meanwhile. It could then lead in the same term as before, but no
+    // longer have the report.
     if (!quorum && this.#sent?.text !== '[]') this.#sent = null;
     if (this.#isSending || !quorum || leader === null || leader === nodeId) return;
     const findings = bounded(

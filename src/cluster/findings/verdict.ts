@@ -26,9 +26,9 @@ export function judge(all: readonly Finding[], self: string): Judgement {
 }
 
 /**
- * Whether another finding already gives this one's cause, so that this one can be left out. A
- * holder notices only that another host answers for its VIP too. That host may itself have reported
- * the cause, which is kube-proxy without strictARP.
+ * Whether this finding can be left out, because another one gives its cause. There is one such
+ * case: a holder reports that a second host answers for its Service VIP, and the second host
+ * reports why it does, which is that its kube-proxy runs without strictARP.
  */
 function isExplained({ code, subject }: Finding, all: readonly Finding[]): boolean {
   return (
@@ -42,7 +42,8 @@ function distinct(findings: readonly Finding[]): Finding[] {
     `${code} ${scope === 'host' ? host : ''} ${subject}`;
   const firsts = [...Map.groupBy(findings, keyOf).values()].flatMap((same) => same.slice(0, 1));
   const typed = firsts.filter(({ code }) => code !== 'unclassified');
-  // An older member's text has no code, so only its wording shows that it is a duplicate.
+  // A warning from a member of an older release has no code. It is dropped as a duplicate if its
+  // text begins with the message of a finding that has one.
   return firsts.filter(
     ({ code, message }) =>
       code !== 'unclassified' || !typed.some((it) => message.startsWith(it.message)),

@@ -19,8 +19,8 @@ const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
   'vip-given-up',
   'vip-without-frontend',
   'worker-token-expiring',
-  // This remedy resets a member, which would also destroy a Raft log that a recovery of the quorum
-  // may need.
+  // The remedy for this finding is to reset the member. It must wait for a quorum too, because a
+  // reset destroys the member's Raft log, which may be needed to recover the quorum.
   'log-rolled-back',
 ]);
 

@@ -47,13 +47,14 @@ export interface ControlPorts extends ParseOptions {
    */
   readonly voter?: (id: NodeId) => Pick<Operations, 'checkVoter'>;
   /**
-   * A member's current address. After `holdfast member renumber`, that may differ from the address
-   * in the replicated state, which another member may then use.
+   * The address at which a member can be reached now. After `holdfast member renumber`, the
+   * replicated state may still have the member's old address, which may by now belong to another
+   * member.
    */
   readonly endpointOf?: (member: { readonly id: string; readonly address: string }) => string;
   /**
-   * What the members have reported about reaching the VIPs, and in `hostReports` their findings.
-   * All `Control` instances of this node share these two objects.
+   * `observations` has the members' reports on whether they reach the VIPs, and `hostReports` has
+   * their findings. A node has several `Control` instances, which all share these two objects.
    */
   readonly observations: Observations;
   readonly hostReports?: HostReports;

@@ -60,7 +60,8 @@ export async function applySpec(
     if (!request.yes) refuseUnconfirmed(needsConfirmation(before, parsed.spec));
     await inSlices(ports.clock, frontendCache.prepare(parsed.spec.frontends));
     try {
-      // Replace only the revision that was compared and confirmed.
+      // `expectedRevision` makes the command fail if the spec has changed since the checks above,
+      // because they hold only for the revision that they have seen.
       const { index } = await ports.node.propose({
         type: 'set-spec',
         spec: parsed.spec,
@@ -74,7 +75,10 @@ export async function applySpec(
   }
 }
 
-/** Existing VIPs are not checked again, so that the rest of the spec can still be changed. */
+/**
+ * Why `address` cannot be added as a VIP; null if it can. A VIP that is already in the spec is not
+ * checked, because a problem with it would otherwise block every other change of the spec.
+ */
 function newVipProblem(ports: ControlPorts, address: string): string | null {
   const { members, spec } = stateOf(ports);
   if (findVip(spec.vips, address) !== undefined) return null;

@@ -23,8 +23,8 @@ import { leaderElsewhere } from './preconditions.ts';
  */
 const COUNTS_WITHIN_MS = 300;
 /**
- * How long to wait for the leader's status. It gets more time, because it has the faults of all
- * hosts.
+ * How long to wait for the leader's status. The leader gets more time than other members, because
+ * its status has the findings of all hosts, which would otherwise be missing.
  */
 const LEADER_WITHIN_MS = 1_000;
 
@@ -32,7 +32,9 @@ export async function wholeStatus(
   ports: ControlPorts,
   options: StatusRequest,
 ): Promise<StatusDocument> {
-  // A stopping agent still forwards packets for seconds, and would report a lost quorum meanwhile.
+  // A stopping agent stops its Raft node first, and then goes on forwarding packets for some
+  // seconds. It refuses to give a status in that time, because the status would wrongly show a lost
+  // quorum.
   if (ports.node.hasStopped()) throw nodeStopped();
   if (!options.linearizable) return withPeerFacts(ports, await ownStatus(ports, 'local', options));
   const leader = await leaderElsewhere(ports);
@@ -101,8 +103,9 @@ async function withPeerFacts(ports: ControlPorts, here: StatusDocument): Promise
 }
 
 /**
- * Lowers the number of further failures that the cluster survives to the leader's figure. Only the
- * leader knows which voters cannot write to their disks, or are about to stop.
+ * The status says how many more voters may fail before the quorum is lost. If the leader's figure
+ * is lower than this member's, this uses the leader's. Only the leader knows which voters cannot
+ * write to their disks, or are about to stop.
  */
 function withLeaderCount(here: StatusDocument, leader: StatusDocument | undefined): StatusDocument {
   const theirs = leader?.cluster.failuresLeft ?? null;

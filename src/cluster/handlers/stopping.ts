@@ -1,8 +1,9 @@
 /**
  * Answers whether a member can stop, and gives it the *turn*: the permission to stop, which only
- * one member has at a time. Before the leader says yes, every other voter proves that it can still
- * write to its disk. A voter also remembers that it has the turn. The turn thus survives a change
- * of leader, and ends when that voter's agent stops.
+ * one member has at a time. Before the leader lets a voter stop, every other voter proves that it
+ * can still write to its disk, because the quorum will depend on them. A voter that gets the turn
+ * records that itself, so a new leader can learn of the turn from it. The turn ends when that
+ * voter's agent stops.
  */
 import { defined } from '../../base/assert.ts';
 import { type Millis, within } from '../../base/clock.ts';
@@ -54,8 +55,9 @@ export async function requestStopTurn(ports: ControlPorts, name: string): Promis
   if (isRunning && (await ask(ports, member.id, true)) === null) {
     return { ok: false, reason: `${name} does not answer` };
   }
-  // The turn is refused if the term has changed meanwhile. Another leader may have let a second
-  // voter stop, counting on this voter before this voter had learned of its own turn.
+  // The turn is refused if the term has changed while the voter was being told. In between, another
+  // leader may have found this voter still available, and let a second voter stop. If both stopped,
+  // the quorum could be lost.
   return ports.node.view().term === term
     ? verdict
     : { ok: false, reason: 'the leader has changed' };
@@ -78,8 +80,9 @@ export async function checkVoter(
 }
 
 /**
- * The state of all voters. If `member` votes, each other voter that is believed to be available is
- * first asked again, because the quorum would depend on them.
+ * Lists the voters, and whether each is available. If `member`, which wants to stop, is a voter,
+ * the quorum will depend on the other voters. Each of those that seems available is then asked
+ * first, to confirm that it still is.
  */
 export async function checkedVoters(ports: ControlPorts, member: Member): Promise<Voter[]> {
   const asked = votes(member) ? knownVoters(ports.node) : [];
@@ -115,7 +118,8 @@ async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<V
     .catch(call)
     .catch((error: unknown): VoterReport => {
       if (errorCode(error) !== 'not-supported') return null;
-      // Before 0.9.0, a voter neither probes its disk nor remembers its turn.
+      // A voter that runs a release before 0.9.0 does not support this check. It is judged instead
+      // by the leader's own record of the turns, and by its replies to heartbeats.
       const isStopping = stopTurns?.hasTurn(id, clock.now()) === true;
       return isStopping ? { eligible: false, ...aboutToStop } : acked(ports)(id);
     });

@@ -17,7 +17,9 @@ export interface OtherHistories {
   /** The other members that have reported another history. */
   readonly diverged: readonly DivergedPeer[];
   /**
-   * The leaders that have told this member that its history differs, but that it does not obey
+   * The leaders that have told this member that its log contradicts theirs, and that this member
+   * does not believe. A member that believes such a leader leaves Raft or discards its log. It
+   * refuses to if too few voters support that leader, which may then itself be the restored host
    * (disputes.ts).
    */
   readonly disputedIds: readonly NodeId[];
@@ -46,9 +48,10 @@ export function historyAlarms(facts: HistoryFacts): Detection[] {
 }
 
 /**
- * The leader's finding about a member with another history. The leader may itself be the host that
- * was restored. So it plainly advises a reset of the member only once that member has accepted its
- * exclusion, and until then describes both possibilities.
+ * The leader's finding about a member whose log contradicts the leader's. Either of the two may be
+ * the host that was restored. If the member has accepted that its own log is the wrong one, and has
+ * left Raft, the finding advises resetting the member. Until then, it gives a remedy for each of
+ * the two cases.
  */
 function peerAlarm({ id, report }: DivergedPeer, facts: HistoryFacts): Detection {
   const { view, name, isChartPod = false } = facts;

@@ -1,9 +1,15 @@
 /**
  * Decides whether a member obeys a *notice*: a leader's message that the member's Raft log
- * contradicts the leader's. Voters that were restored from a backup made before others joined can
- * be a quorum by their own records, and send notices too. A notice therefore lists the leader's
- * *backers*, the members that support it, and the receiver weighs them against the voters that it
- * knows. See rules H8 and H9 in docs/design/rollback.md. Pure.
+ * contradicts the leader's. To obey means that a speaker discards its log, and that any other
+ * member stops taking part in Raft. A member that does not obey has a *dispute* with that leader.
+ *
+ * A notice can be wrong. Suppose that some voters were restored from a backup made before other
+ * voters joined. By their own records they are a quorum, so they elect a leader, which sends
+ * notices to the members with the correct log. A notice therefore lists the leader's *backers*, the
+ * members that support it. The receiver obeys only if they outnumber the remaining voters that it
+ * knows.
+ *
+ * See rules H8 and H9 in docs/design/rollback.md. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
 import type { NodeId, Role } from '../../raft/types.ts';
@@ -11,13 +17,15 @@ import { votes } from '../state/roles.ts';
 import type { ClusterState } from '../state/state.ts';
 
 /**
- * A dispute ends this long after the last notice. That is longer than the pause between two of this
- * member's reports of its log, each of which brings another notice.
+ * A dispute ends if no notice has arrived for this long. This member reports its log to the leader
+ * at shorter intervals, and gets a notice for each report as long as the logs contradict each
+ * other.
  */
 const DISPUTE_MS: Millis = 3_000;
 /**
- * How long a member waits for another leader before it obeys a notice that lists no backers. It is
- * long enough for running voters to elect one.
+ * A notice from a leader that runs Holdfast 0.10.0 lists no backers. A speaker obeys such a notice
+ * once it has followed no other leader for this long. That is enough time for the other voters to
+ * elect one, if they are running.
  */
 const PATIENCE_MS: Millis = 5_000;
 
@@ -29,8 +37,8 @@ export interface Claim {
    */
   readonly backers: readonly NodeId[];
   /**
-   * Whether another leader's notice can undo the effect of obeying this one. That is so for a
-   * speaker, which only reloads its log.
+   * Whether the member can recover if it obeys this notice and the notice proves wrong. A speaker
+   * can, because it only reloads its log, and does so again on the rightful leader's notice.
    */
   readonly isReversible: boolean;
 }
@@ -45,7 +53,10 @@ interface Receiver {
 }
 
 interface Dispute {
-  /** Since when this member has followed no leader other than the disputed one. */
+  /**
+   * When the dispute began or, if that is later, when a notice last found this member following
+   * another leader.
+   */
   readonly since: Millis;
   readonly lastAt: Millis;
   readonly isMinority: boolean;
@@ -77,9 +88,9 @@ export class Disputes {
   }
 
   /**
-   * Whether the disputed leader `id` has fewer backers than a quorum of the voters that this member
-   * knows. Two sides can never both find this of each other, because a leader's backers include its
-   * own quorum.
+   * Whether the disputed leader `id` has too few backers to be a quorum of the voters that this
+   * member knows. Two rival leaders can never both be a minority in each other's eyes, because each
+   * one's backers include a quorum of the voters that it knows itself.
    */
   isMinority(id: NodeId): boolean {
     return this.has(id) && this.#byLeader.get(id)?.isMinority === true;

@@ -73,9 +73,10 @@ export class HistoryCheck {
     const report = 'history' in message ? message.history : undefined;
     if (report === undefined) return message;
     if (!this.peers.check(from, report)) {
-      // A reply from another history must not count as an ack or a vote, but a refusal still gets
-      // through. A leader that was replaced must step down at once, and it also lacks the sender's
-      // entries, so it cannot tell that case from a rollback.
+      // A reply from another history must not count as an acknowledgment or a vote. But a refused
+      // vote, or a reply with a higher term, is passed on. This node may simply have been replaced
+      // as leader, in which case it lacks the sender's newest entries just as it would after a
+      // rollback. It must then see the refusal, so that it steps down at once.
       const isRefusal = 'granted' in message ? !message.granted : message.term > view().term;
       return isRefusal ? message : null;
     }
@@ -85,10 +86,10 @@ export class HistoryCheck {
   }
 
   /**
-   * Call periodically. A member without a leader reports its log to the voters unasked: if they
-   * were restored to a time before it joined, no leader would ever contact it. A speaker does not
-   * report. The voters would refuse its connection in that case, and the refusal serves as its
-   * notice.
+   * Call periodically. A member without a leader reports its log to the voters unasked. The voters
+   * may have been restored from a backup made before this member joined, and their leader would
+   * then never contact it. Speakers need not report: such voters refuse an unknown speaker's
+   * connection, and the speaker learns of the rollback from that refusal.
    */
   tick(): void {
     const { state, selfId, quorum, atMs } = this.#deps.view();
@@ -107,9 +108,11 @@ export class HistoryCheck {
     const { type, from } = message;
     const hasLostEntries =
       type === 'heartbeat' && message.term >= term && message.commit > storage.lastIndex();
-    // This member has lost entries that it had acknowledged, and would normally exit (rule H7). But
-    // its restored state does not list this leader as a voter. After a restart, it could lead its
-    // former voters again before the leader has reconnected. So it is excluded instead.
+    // This member has lost entries that it had acknowledged, so its disk was rolled back. Normally
+    // its agent would exit (rule H7). But here the restored state is so old that it does not list
+    // this leader as a voter. A restarted agent could then win an election among the voters of that
+    // old state, before this leader has reconnected. So the member is excluded from Raft instead,
+    // which outlasts a restart.
     if (hasLostEntries && !this.own.isSpeaker && !isVoterIn(state, from)) {
       this.#exclude(from, storage.lastIndex());
       return null;
@@ -129,9 +132,9 @@ export class HistoryCheck {
     const view = this.#deps.view();
     const { index } = report.position;
     if (!own.disputes.accepts({ from, backers, isReversible: own.isSpeaker }, view)) {
-      // This member does not obey the notice. If both lead in the same term and neither side
-      // outnumbers the other, no higher term would ever end either leadership, so this one steps
-      // down.
+      // This member does not obey the notice. It may itself be a leader, in the same term as the
+      // sender. If neither side outnumbers the other, both would then lead for ever, because only a
+      // higher term ends a leadership. So this member steps down.
       const isTied = term === view.term && !own.disputes.isMinority(from);
       if (isTied && view.role === 'leader') stepDown();
     } else if (!own.isSpeaker) {
@@ -162,9 +165,10 @@ function nameIn(state: ClusterState, id: NodeId): string {
 }
 
 /**
- * The snapshot with which a speaker replaces its log. Like that of a host that has just joined, it
- * has only the cluster's identity and the members that are no speakers. If the agent crashes during
- * the reload, it thus finds no VIP assigned to it.
+ * The snapshot with which a speaker replaces its log before it reloads the leader's. Like the state
+ * of a host that has just joined, it has only the cluster's identity and the members other than
+ * speakers. If the agent crashes during the reload, the next agent thus finds no outdated
+ * assignment of a VIP to this speaker.
  */
 function peersOnly({ clusterId, clusterName, members }: ClusterState): Snapshot {
   return {

@@ -26,18 +26,21 @@ import { committedIndex, conflictIndex, positionAt, samePosition } from './posit
 const CONFLICT_MS: Millis = 2_000;
 
 /**
- * How far a member's log is known to differ from the leader's. In each of these states, the member
- * asks for no grant.
+ * What a member knows or has done about a contradiction between its log and the leader's. In each
+ * of these states, the member asks the leader for no grant to hold Service VIPs.
  */
 export type Divergence =
   /** Its log contradicts the leader's messages, and no notice has arrived. */
   | 'suspected'
   /** A speaker has discarded its log, and receives the leader's. */
   | 'reloading'
-  /** A speaker joined in a part of the history that the voters have lost. */
+  /**
+   * The voters do not know this speaker, because they were rolled back to a time before it joined.
+   */
   | 'forgotten'
   /**
-   * A voter, witness or learner has obeyed a notice. It keeps its log, and takes no part in Raft.
+   * A voter, witness or learner has accepted a leader's notice that their histories differ. It
+   * keeps its log, but takes no more part in Raft.
    */
   | 'excluded';
 
@@ -55,7 +58,10 @@ export class OwnHistory {
   readonly #log: LogReader;
   #ending: 'forgotten' | 'excluded' | null;
   #conflict: { readonly from: NodeId; readonly index: Index; readonly until: Millis } | null = null;
-  /** The leader counts on entries that this speaker no longer has. */
+  /**
+   * Set if this speaker has lost entries that it had acknowledged, so that the leader wrongly
+   * believes that it has them.
+   */
   #isIncomplete = false;
   #reload: { readonly state: ClusterState; untilIndex: Index } | null = null;
 
@@ -118,7 +124,10 @@ export class OwnHistory {
     return message.type === 'append' ? this.#admitAppend(message, now) : message;
   }
 
-  /** Whether the notice is about the log as it is now, which a delayed one is not. */
+  /**
+   * Whether the notice refers to this member's log as it is now. A delayed notice may refer to an
+   * earlier state of the log.
+   */
   isCurrent({ from, report }: DivergenceNotice): boolean {
     const own = this.#report(from);
     return report.term === own.term && samePosition(report.position, own.position);
@@ -147,9 +156,10 @@ export class OwnHistory {
   }
 
   /**
-   * Handles a heartbeat whose commit index shows that this member has lost entries that it had
-   * acknowledged. A voter must then stop, and the Raft core sees to that. A speaker may continue,
-   * so the commit index is hidden from its core.
+   * Checks whether a heartbeat's commit index lies beyond this log, which means that this member
+   * has lost entries that it had acknowledged. The Raft core stops the agent when it sees such an
+   * index, as it must on a voter. A speaker may continue, so on a speaker the index is hidden from
+   * the core.
    */
   #admitHeartbeat(heartbeat: Heartbeat): Heartbeat {
     if (this.#conflict?.from !== heartbeat.from) this.#conflict = null;
@@ -158,8 +168,8 @@ export class OwnHistory {
   }
 
   /**
-   * Drops an append that contradicts this log. The append is not rejected, because a leader before
-   * 0.10.0 would answer a rejection with the same append at once.
+   * Drops an append that contradicts this log, without a reply. If the member sent a rejection, a
+   * leader of a release before 0.10.0 would repeat the same append at once, in an endless loop.
    */
   #admitAppend(append: Append, now: Millis): Append | null {
     if (this.#isIncomplete) return null;
@@ -174,9 +184,10 @@ export class OwnHistory {
   }
 
   /**
-   * Describes this log to a peer, normally at the commit index. During a conflict it describes the
-   * conflicting entry instead, because this member may not have learned yet that the entry is
-   * committed.
+   * Describes this log to a peer, for comparison with the peer's own. The description normally ends
+   * at the commit index. But if a leader's append has contradicted an entry, it ends at that entry.
+   * This member may not know yet that the entry is committed, and a description that ended earlier
+   * would hide the conflict.
    */
   #report(to: NodeId): HistoryReport {
     const log = this.#log;

@@ -23,8 +23,9 @@ import { committedIndex, lacks } from './positions.ts';
  */
 const CONFIRM_PAUSE_MS: Millis = 50;
 /**
- * How long a member stays listed as diverged after its last report. This outlasts the longest pause
- * between two election campaigns.
+ * How long a member stays listed as having another history after its last report. A member without
+ * a leader may report only when it stands for election, so this is longer than the longest pause
+ * between two of its campaigns.
  */
 const LISTED_MS: Millis = 12_000;
 
@@ -47,11 +48,15 @@ export class PeerHistories {
   readonly #deps: PeerHistoriesDeps;
   /** The members with another history, each with the time of the last report that showed it. */
   readonly #diverged = new Map<NodeId, DivergedPeer & { readonly at: Millis }>();
-  /** The members whose version compares histories. */
+  /**
+   * The members that have sent a report of their log, which shows that their release is new enough
+   * to compare histories.
+   */
   readonly #reporting = new Set<NodeId>();
   /**
-   * The members with another history that get no notice. They run 0.10.0, and would obey it without
-   * checking that a majority supports this leader.
+   * The members with another history to which this leader sends no notice, because no other member
+   * supports this leader. They run Holdfast 0.10.0, which leaves Raft on any notice, even if the
+   * leader is the host that was rolled back.
    */
   readonly #spared = new Set<NodeId>();
   #unconfirmed = new Map<NodeId, HistoryReport>();
@@ -69,7 +74,9 @@ export class PeerHistories {
     if (isMember) this.#reporting.add(from);
     const differs = report.isExcluded || this.#differs(from, report, view);
     if (!differs || report.disputes !== undefined) this.#spared.delete(from);
-    // Two committed logs can differ only after a rollback, whichever member leads.
+    // If the entry that differs is committed in both logs, a disk was certainly rolled back. An
+    // ordinary change of leader cannot cause that, so this node need not be the leader to report
+    // it.
     const { position } = report;
     const contradicts =
       differs && position.index <= committedIndex(storage) && lacks(storage, position);
@@ -101,9 +108,9 @@ export class PeerHistories {
   }
 
   /**
-   * The members that a notice lists as this leader's supporters: the leader itself, and the members
-   * that can vote for no other leader. Those include the learners that follow it, which may be
-   * voters in the other history, and the members that are excluded from Raft.
+   * The members that a notice lists as this leader's supporters. These are the leader itself, and
+   * the members that can vote for no rival leader: those that follow this leader, and those that
+   * are excluded from Raft. Learners count too, because they may be voters in the rival's history.
    */
   backers({ id: selfId, peers }: RaftStatus): readonly NodeId[] {
     const following = peers.filter(
@@ -118,9 +125,11 @@ export class PeerHistories {
   }
 
   /**
-   * Whether a report shows another history. A speaker's term that is higher than this node's also
-   * counts: a speaker learns terms only from leaders, so that term must come from the other
-   * history. No voter adopts a speaker's term, so the difference would never go away by itself.
+   * Whether a report shows another history. Usually that means that this node's log lacks the
+   * reported entries. A speaker also has another history if its term is higher than this node's: a
+   * speaker learns terms only from leaders, so it must have followed a leader of the other history.
+   * That case needs a notice too, because voters never adopt a speaker's term, and so would not
+   * catch up with it.
    */
   #differs(from: NodeId, report: HistoryReport, { state, term }: ClusterView): boolean {
     if (report.term > term && isSpeaker(memberById(state, from))) return true;
@@ -148,9 +157,10 @@ export class PeerHistories {
     const isMember = memberById(view.state, to) !== undefined;
     if (isMember && !this.#differs(to, report, view)) return;
     if (isMember) this.#diverged.set(to, { id: to, report, at: clock.now() });
-    // A member that runs 0.10.0 obeys any notice, and only a speaker recovers from a wrong one.
-    // Other members of that version therefore get no notice from a leader that is its own only
-    // backer.
+    // A leader that no other member supports may itself be the host that was rolled back, so its
+    // notice may be wrong. A member that runs Holdfast 0.10.0 would obey that notice without
+    // checking. Such a member therefore gets none, unless it is a speaker, which can recover from a
+    // wrong notice.
     const obeysBlindly = report.disputes === undefined && !isSpeaker(memberById(view.state, to));
     if (obeysBlindly && backers.length === 1) {
       this.#spared.add(to);

@@ -27,7 +27,10 @@ import { isSameHost, refuseForeignHost } from './member-hosts.ts';
 import { repairDelayMs } from './promotion.ts';
 import { knownVoters, survivalOfRemoval } from './survival.ts';
 
-/** Concurrent joins queue, because membership changes are applied one at a time. */
+/**
+ * The timeout for adding a member. It is long because membership changes are applied one at a time,
+ * so a join may have to wait for several others.
+ */
 const ADMIT_TIMEOUT_MS = 9_000;
 
 const namePattern = /^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/;
@@ -50,7 +53,8 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   const view = node.view();
   checkShape(request);
   if (signer.caKey === null) throw cannotSign();
-  // A clock in the past would accept expired tokens.
+  // The leader's clock is checked first, because a clock that is far behind would accept expired
+  // tokens.
   signer.checkClock?.();
   const token = authenticateToken(crypto, view.state, request.token, clock.wallNow());
   checkRole(view.state, request);
@@ -59,13 +63,14 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   const publicKeyHash = await signer.publicKeyHashOf(request.csr);
   const replaced = memberToReplace(node, request, publicKeyHash);
   const others = view.state.members.filter((it) => it !== replaced && it.name !== request.name);
-  // A speaker may not share a host with another member. That check is skipped if even the port is
-  // equal: such an address is a conflict for every role, and is reported below with its own
-  // message.
+  // A speaker may not have the same IP address as another member, even with a different port. If
+  // the port is the same too, this check is skipped. That is a conflict for a joiner of any role,
+  // and a later check reports it with a message of its own.
   if (!others.some(({ address }) => address === request.address))
     refuseForeignHost(request.role, request.address, others);
-  // A speaker becomes a voter by joining again and replacing itself. The command then notes that
-  // the host is the same, so that the host keeps its connections meanwhile.
+  // A speaker becomes a voter by joining again, as the replacement of its own old membership. The
+  // Raft command then records that the old and the new member are the same host, so that the
+  // connections through that host are kept during the change.
   const staysOnHost =
     replaced?.joinsAs === 'speaker' &&
     isSameHost(replaced.address, request.address) &&
@@ -89,15 +94,17 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   };
   await freeCapacity(node, request, joiner);
   if (replaced !== null && commandFormat(joiner) > clusterFormatVersion(view.state)) {
-    // The member with the oldest version, which may be the replaced one, cannot apply a replacement
-    // as a single command. So the removal and the addition are proposed separately.
+    // At least one member, possibly the one being replaced, runs a release that does not know the
+    // single Raft command for a replacement. So the removal and the addition are proposed
+    // separately.
     await node.propose({ type: 'remove-member', id: replaced.id }, ADMIT_TIMEOUT_MS);
     const { replaces: _, ...alone } = joiner;
     const { changed } = await node.propose(alone, ADMIT_TIMEOUT_MS);
     return answer(ports, request, { changed, publicKeyHash });
   }
-  // The command is proposed even if a member already has this public key. Only applying it in the
-  // Raft log can tell whether this join is a retry.
+  // If a member already has this public key, the join may be a retry of one that has succeeded. The
+  // command is proposed even then, because that is decided only when the command is applied from
+  // the Raft log.
   const { changed } = await node.propose(joiner, ADMIT_TIMEOUT_MS);
   return answer(ports, request, { changed, publicKeyHash });
 }
@@ -200,10 +207,12 @@ async function freeCapacity(
 }
 
 /**
- * Finds an unreachable learner whose removal would admit a joining voter. If the cluster is full,
- * that is the oldest such learner. If the joining host replaces the member at its address, but a
- * learner has its name, it is that learner. Without Kubernetes, nothing else removes the members of
- * machines that were deleted.
+ * Finds an unreachable learner that keeps a new voter from joining, so that it can be removed. Such
+ * learners are left behind by machines that were deleted, and without Kubernetes nothing else
+ * removes them. There are two cases:
+ * - The cluster is full. The oldest unreachable learner is chosen.
+ * - The joining host replaces the member at its address, but its name belongs to an unreachable
+ *   learner. That learner is chosen.
  */
 async function learnerInTheWay(
   node: ClusterNode,

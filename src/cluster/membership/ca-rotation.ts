@@ -37,9 +37,9 @@ export async function rotateCa(node: ClusterNode, request: RotateCaRequest): Pro
 }
 
 /**
- * Returns the key of the current CA, for a voter that asks for it. This member refuses if it has
- * not yet applied the rotation to that CA. It may then also have missed a removal that preceded the
- * rotation, and would give the key to the removed host.
+ * Returns the private key of the CA that a voter asks for. This member refuses if, in its own
+ * state, that CA is not the current one. Its state may then be outdated, and may still list a host
+ * that was removed before the CA was rotated. That host must not get the new key.
  *
  * @throws OperatingError `permission-denied`, `ca-key-missing`
  */

@@ -22,7 +22,10 @@ export interface UnconfiguredPeer {
   readonly kind: 'unconfigured';
   readonly session: string;
   readonly name: string;
-  /** A digest of the peer list and the cluster's flags. */
+  /**
+   * A digest of the peer list and the cluster's flags, which shows whether all hosts were given the
+   * same ones.
+   */
   readonly settings: string;
 }
 
@@ -76,7 +79,8 @@ export interface Observation {
   /** What Kubernetes has recorded about the cluster. Present only in a pod. */
   readonly registration?: Registration;
   /**
-   * The probes of the peers that the record in Kubernetes lists, but that are not among `peers`.
+   * The results of probing the hosts that the cluster's record in Kubernetes lists as peers, but
+   * that are no longer among `peers`.
    */
   readonly formerPeers?: Round;
 }

@@ -27,8 +27,8 @@ import { nextRepair, type Repair, withoutLeaving } from './repair.ts';
  */
 const STEADY_MS: Millis = 1_000;
 /**
- * After this long, a learner is promoted even if its replies are not steady, because a lone voter
- * tolerates no failure.
+ * After this long, a learner is promoted even if its replies are not steady. Waiting has a cost
+ * too: while the cluster has only one voter, it survives no failure.
  */
 const MAX_WAIT_MS: Millis = 10_000;
 
@@ -43,7 +43,10 @@ export interface LeaderTaskPorts {
 export class LeaderTasks {
   readonly #ports: LeaderTaskPorts;
   readonly #preference: Preference;
-  /** One task at a time, because each changes the input of the next. */
+  /**
+   * Whether a task is running. Only one runs at a time, because each changes the state from which
+   * the next is chosen.
+   */
   #busy = false;
   /** Since when learners have been ready for promotion in this term. */
   #ready: { readonly term: Term; readonly since: Millis } | null = null;
@@ -100,8 +103,9 @@ export class LeaderTasks {
 
   /**
    * Transfers the leadership to `to`. If the reason is that this leader's disk has failed, the
-   * other voters test their disks first (`canStop`). Disks on shared storage fail together, and
-   * idle followers may not have noticed yet.
+   * other voters first test their own disks (`canStop`), since they must write to elect a
+   * successor. Disks on shared storage fail together, and an idle follower may not have noticed
+   * yet.
    */
   #handOn(to: NodeId, why: string, own: Eligibility): Promise<unknown> {
     const { handOn, canStop } = this.#ports;

@@ -85,7 +85,10 @@ export class LeadershipTransfer {
     );
   }
 
-  /** For a stopping leader. Releases the VIP even if there is no successor. */
+  /**
+   * Gives up the leadership because this node is stopping. The VIP is released even if there is no
+   * successor.
+   */
   async leave(): Promise<void> {
     await this.#resign();
     await this.#awaitFirstCommit();
@@ -113,9 +116,9 @@ export class LeadershipTransfer {
   }
 
   /**
-   * Tries to transfer the leadership, and returns whether that worked. It retries for up to
-   * `promiseMs`, the time for which voters refuse to elect another leader. Waiting for a successor
-   * that is briefly unresponsive is faster than an election.
+   * Tries to transfer the leadership, and returns whether that worked. If no successor responds, it
+   * retries for up to `promiseMs`. Giving up sooner would gain nothing: without a transfer, the
+   * voters refuse to elect another leader for that long anyway.
    */
   async #transferWithRetry(): Promise<boolean> {
     const { clock, log, machine } = this.#deps;
@@ -161,7 +164,10 @@ function nameOf(id: NodeId, state: ClusterState): string {
   return memberById(state, id)?.name ?? id;
 }
 
-/** Refuses an operator's transfer to a member that is worse connected to the routers. */
+/**
+ * Refuses an operator's transfer to a member whose BGP sessions connect it to the routers less well
+ * than the leader's do.
+ */
 export function requireSessions(
   node: { raftStatus(): RaftStatus; eligibility(): Eligibility },
   state: ClusterState,

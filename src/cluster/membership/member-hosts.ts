@@ -13,9 +13,9 @@ function canonicalHost(address: string): string {
 }
 
 /**
- * Refuses a speaker whose address is on another member's host. Members are matched to Kubernetes
- * Nodes and to neighbors on the link by their IP address. Speakers are not trusted, so one must not
- * be able to pass for another member in this way.
+ * Refuses an address if it would put a speaker on the same IP address as another member. Holdfast
+ * matches members to Kubernetes Nodes, and to neighbors on the link, by their IP address. A speaker
+ * with another member's IP address could thus pass for that member, and speakers are not trusted.
  *
  * @param others the members without the one that wants this address
  * @throws OperatingError `address-taken` if a speaker would be on another member's host

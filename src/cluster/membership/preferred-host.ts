@@ -1,10 +1,10 @@
 /**
  * Decides when a *preferred* host, one with a higher priority than the leader's, gets the
  * leadership and the VIP back. A move can break connections, so a host that keeps failing must not
- * get them at once. One leader must first see that host eligible for a whole waiting time, the
- * *hold-down*.
+ * get them back at once. The host must first stay eligible, under one and the same leader, for a
+ * waiting time called the *hold-down*.
  *
- * The hold-down doubles each time in a row that the host's time as leader, its *tenure*, was short.
+ * A host's time as leader is its *tenure*. Each short tenure in a row doubles the host's hold-down.
  * Every node counts these short tenures, because any node may be the next leader. A restart of the
  * agent resets its counts.
  */
@@ -24,8 +24,8 @@ export interface HoldDown {
 export const defaultHoldDown: HoldDown = { holdMs: 30_000, maxHoldMs: 3_600_000 };
 
 /**
- * A tenure counts as short unless it lasts this many times `holdMs`. A longer one resets the
- * doubling.
+ * A tenure counts as short unless it lasts this many times `holdMs`, the initial hold-down. After a
+ * longer tenure, the host's hold-down returns to `holdMs`.
  */
 const STEADY_HOLDS = 20;
 
