@@ -6,7 +6,10 @@ import koffi from 'koffi';
 import { OperatingError } from '../base/errors.ts';
 import { AF_UNIX, IFNAMSIZ } from './constants.ts';
 
-/** The symbols of this process itself: glibc and musl alike. */
+/**
+ * Functions are looked up in this process instead of in a named library, which works with both
+ * glibc and musl.
+ */
 const library = koffi.load(null);
 
 export const socket: (domain: number, type: number, protocol: number) => number = library.func(
@@ -56,8 +59,8 @@ export const connectSocket: (fd: number, address: Uint8Array, length: number) =>
   library.func('int connect(int, const void *, uint32_t)');
 type CallWithAddress = (fd: number, address: number, length: number, flags: number) => number;
 /**
- * Like {@link receive}, but takes the buffer's memory address, because converting a typed array for
- * the C call would dominate the cost of frequent calls. The result is declared as an int, which is
+ * Like {@link receive}, but takes the buffer's memory address. For frequent calls, converting a
+ * typed array for C each time would be most of the cost. The result is declared as an int, which is
  * large enough and cheaper to convert than a long.
  */
 export const receiveAt: CallWithAddress = library.func('int recv(int, uintptr_t, size_t, int)');
@@ -135,7 +138,7 @@ export const adviseMemory: (address: bigint, length: bigint, advice: number) => 
   library.func('int madvise(uintptr_t, size_t, int)');
 /** adjtimex(2); with an empty structure it only returns the state of the clock. */
 export const adjustTime: (timex: Uint8Array) => number = library.func('int adjtimex(void *)');
-/** bpf(2) has no wrapper in the C library. */
+/** Calls bpf(2) through syscall(2), because the C library has no wrapper for it. */
 export const syscallBpf: (
   number: number,
   command: number,
@@ -182,7 +185,7 @@ export class KernelError extends OperatingError {
   }
 }
 
-/** The errno of the call just made; to be read before any other call. */
+/** The errno of the latest C call. Read it before making another call, which may overwrite it. */
 export function lastErrno(): number {
   return koffi.errno();
 }
@@ -248,7 +251,8 @@ export function withoutSignals<T>(action: () => T): T {
 }
 
 /**
- * The address of `bytes` for a field of a kernel structure; keep `bytes` alive through the call.
+ * The memory address of `bytes`, for a pointer field in a kernel structure. The caller must keep a
+ * reference to `bytes` until the system call has returned, or the garbage collector may free them.
  */
 export function addressOf(bytes: Uint8Array): bigint {
   return koffi.address(bytes);

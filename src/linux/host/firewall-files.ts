@@ -7,7 +7,9 @@ import { dirname, isAbsolute, join } from 'node:path';
 
 export interface SavedTables {
   readonly file: string;
-  /** Each name once, although a name may be in use in several families. */
+  /**
+   * The names of our tables in the file. A name that several nftables families use appears once.
+   */
   readonly tables: readonly string[];
 }
 

@@ -13,9 +13,9 @@ const FORWARDING: Readonly<Record<IpFamily, string>> = {
 };
 
 /**
- * Enables forwarding for `family`, also if another program has disabled it again. Forwarding makes
- * a host ignore IPv6 router advertisements, so interfaces that accept them are set to keep doing
- * so.
+ * Enables IP forwarding for `family`, even if another program has disabled it since the last call.
+ * A forwarding host ignores IPv6 router advertisements by default, and would lose the routes from
+ * them. So the interfaces that accept advertisements now are set to keep accepting them.
  */
 export function enableForwarding(family: IpFamily, log: Logger): void {
   if (family === 4) stopRedirects();
@@ -32,8 +32,8 @@ export function enableForwarding(family: IpFamily, log: Logger): void {
 }
 
 /**
- * Writing the family's global forwarding sysctl also overwrites these settings, so they must be
- * restored with it.
+ * Lists the sysctls that the kernel overwrites when the family's global forwarding sysctl is
+ * written. Their values must be recorded too, so that they can be restored together with it.
  */
 function setAlong(family: IpFamily): readonly string[] {
   const folder = `net/ipv${family}/conf`;
@@ -45,9 +45,10 @@ function setAlong(family: IpFamily): readonly string[] {
 }
 
 /**
- * Stops this host from sending ICMP redirects. A client on the backends' link would get redirects
- * to a path that bypasses NAT. The client ignores them, but they use up the kernel's rate limit for
- * ICMP, which also applies to the errors that the client needs.
+ * Stops this host from sending ICMP redirects. When it forwards a client's packet to a backend on
+ * the same link, it would tell the client to use the direct path, which bypasses NAT. The client
+ * ignores such redirects, but they use up the kernel's rate limit for ICMP, so that ICMP errors
+ * which the client needs would not be sent.
  */
 function stopRedirects(): void {
   for (const link of readdirSync('/proc/sys/net/ipv4/conf')) {

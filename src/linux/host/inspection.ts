@@ -45,7 +45,7 @@ async function inspectAsync<T>(action: () => Promise<T>): Promise<Inspected<T>> 
   }
 }
 
-/** RLIMIT_MEMLOCK of this process in bytes; null for none. */
+/** How many bytes this process may lock in memory (RLIMIT_MEMLOCK), or null if it has no limit. */
 export function lockableBytes(): Inspected<number | null> {
   return inspect(() => {
     const limits = readFileSync('/proc/self/limits', 'utf8');
@@ -54,7 +54,7 @@ export function lockableBytes(): Inspected<number | null> {
   });
 }
 
-/** Null while conntrack is not loaded. */
+/** The present and the maximum number of conntrack entries. Null while conntrack is not loaded. */
 export function conntrackUsage(): { readonly count: number; readonly max: number } | null {
   const [count, max] = ['count', 'max'].map((it) => sysctl([`net/netfilter/nf_conntrack_${it}`]));
   return count == null || max == null ? null : { count, max };
@@ -98,7 +98,7 @@ export function linkSysctl(family: 'ipv4' | 'ipv6', link: string, name: string):
 
 export interface Listener {
   readonly port: number;
-  /** As text; `0.0.0.0` and `::` for all. */
+  /** The address that it listens on. `0.0.0.0` and `::` stand for all of the host's addresses. */
   readonly address: string;
   /** The program's name; null if it is hidden from this user. */
   readonly program: string | null;
@@ -150,7 +150,7 @@ function addressText(hex: string): string {
   return new URL(`http://[${groups.join(':')}]`).hostname.slice(1, -1);
 }
 
-/** Names of the programs that have one of these sockets. */
+/** For each of these socket inodes, the name of the program that has the socket open. */
 function programsOf(inodes: ReadonlySet<string>): ReadonlyMap<string, string> {
   const programs = new Map<string, string>();
   for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
@@ -255,7 +255,9 @@ function foreignOn(socket: NetlinkSocket, index: number): number {
   }, 0);
 }
 
-/** All our tables share a name prefix. */
+/**
+ * Whether an nftables table is Holdfast's, judging by the prefix that all our table names share.
+ */
 export function isOurs(table: string): boolean {
   return table === TABLE || table.startsWith(`${TABLE}_`);
 }

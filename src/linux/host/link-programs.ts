@@ -1,4 +1,7 @@
-/** The eBPF programs of interfaces, including those in TCX, which tc(8) does not show. */
+/**
+ * Lists the eBPF programs on network interfaces. That includes programs attached with TCX, the
+ * kernel's successor to tc filters, which tc(8) does not show.
+ */
 import { OperatingError } from '../../base/errors.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { programName, queryTcx, Tcx } from '../bpf/syscall.ts';
@@ -21,7 +24,10 @@ export function programsOn(links: readonly string[]): readonly string[] {
   return links.flatMap((link) => DIRECTIONS.flatMap((direction) => lines(link, direction)));
 }
 
-/** Whether another program than Holdfast's runs at the ingress. True if that cannot be read. */
+/**
+ * Whether other software has an eBPF program on the interface's incoming traffic. If the programs
+ * cannot be listed, the answer is true.
+ */
 export function hasForeignProgram(link: string): boolean {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   try {

@@ -1,7 +1,11 @@
 /**
- * Keeps processes on the holder, such as the kubelet, from hanging when a VIP moves away. Clients
- * of a relayed VIP get the host's address as their source (source-routes.ts), so their connections
- * survive. Connections that do have the VIP as their source are aborted after the release.
+ * Keeps processes on the holder, such as the kubelet, from hanging when a VIP moves away. By
+ * default their connections to the VIP also have the VIP as their source, and cannot continue
+ * without it.
+ *
+ * For a VIP with the `relay` data path, a *source route* (source-routes.ts) gives them the host's
+ * own address as their source instead, so that they survive the move. Connections that do have the
+ * VIP as their source are aborted once this host has released the VIP.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -15,8 +19,8 @@ import { SocketDiag } from '../netlink/socket-diag.ts';
 import { SourceRoutes } from './source-routes.ts';
 
 /**
- * How long after a VIP's release its connections are aborted. Listing the sockets takes
- * milliseconds, so it waits until the VIP's move is complete.
+ * How long after this host has released a VIP its local connections to the VIP are aborted. Listing
+ * the sockets takes milliseconds, so it is put off in order not to delay the VIP's move.
  */
 const ABORT_AFTER_MS: Millis = 100;
 /**
@@ -25,7 +29,10 @@ const ABORT_AFTER_MS: Millis = 100;
  */
 const UNSUITABLE = 0x01 | 0x08 | 0x20 | 0x40;
 
-/** For each VIP that should have a source route: whether its frontends admit a source address. */
+/**
+ * Maps each VIP that should have a source route to a function that says whether the VIP's frontends
+ * accept clients with a given source address.
+ */
 export type RoutedVips = ReadonlyMap<string, (source: string) => boolean>;
 
 export class LocalClients implements AddressListener {
@@ -36,7 +43,7 @@ export class LocalClients implements AddressListener {
   #known: ReadonlySet<string> = new Set();
   /** For each held VIP, the host's addresses on its interface. */
   readonly #held = new Map<string, readonly AddressRow[]>();
-  /** The source of each installed route. */
+  /** For each VIP whose source route is installed, the source address that the route sets. */
   readonly #sources = new Map<string, string>();
   readonly #released = new Set<string>();
   #timer: Timer | null = null;
@@ -48,14 +55,15 @@ export class LocalClients implements AddressListener {
   }
 
   /**
-   * @param vips all configured VIPs. Each one that is new here is checked for stranded connections,
-   *   because a killed agent may have left some to any VIP.
+   * @param vips all configured VIPs. A killed agent may have left hanging local connections to any
+   *   of them, so each VIP is checked for those when it first appears in this set.
    */
   set(vips: ReadonlySet<string>, wanted: RoutedVips): void {
     this.#abortLater([...vips.difference(this.#known)]);
     this.#known = vips;
     this.#wanted = wanted;
-    // Create the routes' TUN device now, because that takes too long to do it during a failover.
+    // Create the TUN device for the source routes now. Creating it only when a VIP arrives would
+    // slow the failover down.
     if (wanted.size > 0) this.#attempt(() => this.#device());
     for (const vip of this.#held.keys()) this.#attempt(() => this.#update(vip));
   }
@@ -66,8 +74,9 @@ export class LocalClients implements AddressListener {
   }
 
   /**
-   * Throws if a VIP's source route cannot be deleted. That route makes the host answer for the VIP,
-   * so the VIP does not count as released.
+   * Deletes the source routes of VIPs that leave this host. Throws if a route cannot be deleted:
+   * the host still answers for a VIP while that route exists, so the caller must not treat the VIP
+   * as released.
    */
   onRemove(vips: readonly string[]): void {
     for (const vip of vips) {

@@ -1,6 +1,7 @@
 /**
- * This machine's MACs: those of its interfaces, and the permanent ones of bond slaves. Random MACs
- * change at each boot, so they do not identify the machine.
+ * Lists this machine's MAC addresses: those of its interfaces, and the permanent ones of bond
+ * slaves. The MACs that are not random are also listed separately, because a random MAC changes at
+ * each boot and so cannot identify the machine.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import type { Link } from '../../vip/ports.ts';

@@ -11,14 +11,16 @@ const TCP_IPV4_HEADER_BYTES = 40;
 const TCP_IPV6_HEADER_BYTES = 60;
 
 /**
- * Describes the mismatch, or returns null.
+ * Describes the mismatch between the backend's MTU and this host's, or returns null if none is
+ * found.
  *
- * @param mss from the backend's SYN-ACK
+ * @param mss the maximum segment size in the backend's SYN-ACK, from which its MTU is derived
  */
 export function mtuMismatch(socket: NetlinkSocket, backend: string, mss = 0): string | null {
   const address = parseIp(backend);
   const route = address && routeTo(socket, address, null);
-  // Behind a router, a larger MTU says nothing about this link.
+  // Only a backend on this host's own link is compared. A backend behind a router is on another
+  // link, which may have a larger MTU.
   if (address === null || route === null || route.gateway !== null) return null;
   const link = listLinks(socket).find(({ index }) => index === route.index);
   const mtu = mss + (address.length === 4 ? TCP_IPV4_HEADER_BYTES : TCP_IPV6_HEADER_BYTES);

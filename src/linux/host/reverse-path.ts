@@ -1,11 +1,13 @@
 /**
- * A strict `rp_filter` drops packets that arrive on an interface other than that of the return
- * route. On a multihomed host, that affects VIP clients behind a router on another interface, in
- * another member's pod network, or on a subnet with a second NIC. It also affects replies to local
- * pods. So the VIP's interface and the default route's are set to loose mode. The others keep their
- * setting, which may prevent spoofing by pods.
+ * Relaxes the kernel's reverse path filter. A strict `rp_filter` drops a packet that arrives on
+ * another interface than the one by which a reply would leave. On a host with several interfaces,
+ * that affects a VIP's clients if they are behind a router on another interface, in another
+ * member's pod network, or on a subnet to which the host has a second NIC. It also affects replies
+ * to local pods.
  *
- * IPv6 has no such setting.
+ * So the VIP's interface and the interface of the default route are set to loose mode. All other
+ * interfaces keep their setting, which may be there to keep pods from spoofing addresses. IPv6 has
+ * no such setting.
  */
 import type { VipPlacement } from '../../vip/ports.ts';
 import { defaultRoute } from '../netlink/address-table.ts';
@@ -13,7 +15,10 @@ import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { changeSetting, readSetting } from './sysctls.ts';
 
-/** See ip-sysctl in the kernel docs. The higher of `all` and the interface's value applies. */
+/**
+ * Values of `rp_filter` (ip-sysctl in the kernel docs). The kernel uses the higher of the
+ * interface's own value and that of `conf/all`.
+ */
 const STRICT = 1;
 const LOOSE = 2;
 
@@ -51,7 +56,7 @@ function set(link: string): void {
   try {
     changeSetting(nameOf(link), String(LOOSE));
   } catch {
-    // A container may lack permission. Clients in the VIP's subnet are still served, and `doctor`
-    // reports that clients elsewhere may not be.
+    // A container may lack permission to write the sysctl. That is tolerated, because clients in
+    // the VIP's subnet are still served, and `doctor` reports that other clients may not be.
   }
 }

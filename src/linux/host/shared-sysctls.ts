@@ -1,7 +1,8 @@
 /**
  * Finds the sysctls that other programs on this host rely on, and that Holdfast must therefore not
  * restore to their original values. k3s, Docker, CNIs and kube-proxy set them when they start. If
- * the agent had already set the same value, the sysctl does not show that they need it too.
+ * the agent had already set the same value, their write changes nothing, so their need cannot be
+ * seen from the sysctl. This module therefore looks for signs of the programs themselves.
  */
 import { proxyKind } from '../avoidance/host.ts';
 import { tableExists } from '../nftables/nft.ts';

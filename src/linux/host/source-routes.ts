@@ -1,10 +1,11 @@
 /**
- * Makes the holder's own clients connect to a VIP from the host's address. By default the kernel
+ * Makes processes on the holder connect to a VIP from the host's own address. By default the kernel
  * picks the VIP itself as their source, and such a connection cannot continue once the VIP moves.
  *
- * A second local route, ahead of the kernel's, names the preferred source. A local route makes the
- * host answer for the VIP, so it must never outlive the fence. These routes therefore belong to a
- * TUN device, which carries no packets and which the kernel deletes when this process ends.
+ * To change that, a second route of type `local` is added for the VIP. It takes precedence over the
+ * kernel's own, and names the preferred source. Any local route makes the host answer for the VIP,
+ * so this one must not remain when the fence is gone. The routes therefore belong to a TUN device,
+ * which carries no packets. The kernel deletes the device and its routes when this process ends.
  */
 import { closeSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
@@ -39,7 +40,7 @@ export class SourceRoutes {
     return interfaceIndex(SOURCE_DEVICE) === this.#index;
   }
 
-  /** Idempotent. */
+  /** Adds the route that makes local connections to `vip` come from `source`. Idempotent. */
   add(vip: string, source: string): void {
     // Without NLM_F_APPEND, an IPv4 route is inserted before existing routes to the same
     // destination, and so takes precedence over the kernel's own.

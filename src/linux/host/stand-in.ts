@@ -1,7 +1,8 @@
 /**
- * Keeps an address on the loopback interface while it passes from one program to another, as when a
- * migration is rolled back. The kernel keeps replying for the address in between, and neither
- * program notices this copy. The copy expires unless it is removed first.
+ * Keeps a temporary copy of an address on the loopback interface while one program gives the
+ * address up and another takes it, as when a migration is rolled back. The copy makes the kernel go
+ * on replying for the address in between, and neither program notices it. It has a limited
+ * lifetime, so it disappears even if nobody removes it.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -26,7 +27,7 @@ export class StandIn {
     this.#seconds = seconds;
   }
 
-  /** Adds any missing addresses. */
+  /** Adds those of the addresses that are not on the loopback interface yet. */
   keep(): void {
     const index = interfaceIndex(LOOPBACK);
     const here = listAddresses(this.#socket).filter((row) => row.index === index);
@@ -49,7 +50,10 @@ export class StandIn {
     }
   }
 
-  /** Whether each address is also on an interface other than loopback. */
+  /**
+   * Whether every address is also on an interface other than loopback, so that the copies are no
+   * longer needed.
+   */
   isReplaced(): boolean {
     const index = interfaceIndex(LOOPBACK);
     const rows = listAddresses(this.#socket).filter((row) => row.index !== index);

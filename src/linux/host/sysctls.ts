@@ -1,6 +1,7 @@
 /**
- * Changes and restores network sysctls. The original value is written to a file before each change,
- * so that it can be restored later, unless another program has changed it meanwhile.
+ * Changes and restores network sysctls. Before each change, the original value is recorded in a
+ * file, the *ledger*. That value is restored later, unless another program has changed the sysctl
+ * meanwhile.
  */
 import {
   appendFileSync,
@@ -24,7 +25,10 @@ const SYSCTL_DIRS = [
   '/usr/local/lib/sysctl.d',
   '/usr/lib/sysctl.d',
 ];
-/** Writing these overwrites other settings, so they are restored first. */
+/**
+ * Writing one of these sysctls makes the kernel overwrite others. They are restored first, so that
+ * they do not overwrite values that have just been restored.
+ */
 const MASTERS = ['net/ipv4/ip_forward', 'net/ipv6/conf/all/forwarding'];
 
 interface Changed {
@@ -70,8 +74,9 @@ export function readSetting(name: string): string {
 }
 
 /**
- * Sets `name`, and records its previous value and those of the settings that change with it.
+ * Sets the sysctl `name`, and records its previous value.
  *
+ * @param along the sysctls that the kernel changes as a side effect, which are recorded too
  * @throws OperatingError `sysctl-missing`, `sysctl-refused`
  */
 export function changeSetting(name: string, value: string, along: readonly string[] = []): void {
@@ -107,10 +112,13 @@ export function changeSettingAtOnce(name: string, value: string): void {
 }
 
 export interface Restored {
-  /** As sysctl(8) writes them: `net.ipv4.ip_forward=0`. */
+  /** The restored settings, in the notation of sysctl(8): `net.ipv4.ip_forward=0`. */
   readonly restored: readonly string[];
   readonly failed: readonly string[];
-  /** The settings that stay because other programs rely on them. Absent rather than empty. */
+  /**
+   * The settings that were not restored because other programs rely on them. If there are none, the
+   * field is absent.
+   */
   readonly inUse?: readonly string[];
 }
 
@@ -148,7 +156,11 @@ export function restoreSettings(
   return { restored, failed, ...(inUse.length > 0 && { inUse }) };
 }
 
-/** @param next the expected new value of each setting */
+/**
+ * Records in the ledger the original values of the sysctls `names`.
+ *
+ * @param next returns the value that a sysctl is expected to have after the change
+ */
 function remember(
   names: readonly string[],
   next: (name: string) => string,
@@ -178,21 +190,24 @@ function recordSideEffects(names: readonly string[]): void {
 }
 
 /**
- * Overwrites the file in place, padded with spaces. Replacing or truncating it would make ext4 wait
- * for the disk, and this runs on the thread that renews the lease. The record need not survive a
- * reboot.
+ * Writes the ledger by overwriting the file in place, padded with spaces. Replacing or truncating
+ * the file would make ext4 wait for the disk. This code runs on the thread that renews the lease,
+ * so such a wait could let the lease expire. The ledger need not reach the disk, because a reboot
+ * resets the sysctls anyway.
  */
 function write(path: string, settings: Ledger['settings']): void {
   const ledger: Ledger = { of: bootAndNetnsId(), settings };
   const text = Buffer.from(`${JSON.stringify(ledger, null, 2)}\n`);
   try {
-    // The file grows first, so that a full disk leaves the earlier ledger intact.
+    // Extend the file with spaces before overwriting it. If the disk is full, this step fails, and
+    // the earlier ledger is still intact.
     const size = statSync(path, { throwIfNoEntry: false })?.size ?? 0;
     appendFileSync(path, ' '.repeat(Math.max(0, text.length - size)), { mode: 0o600 });
     const padding = Buffer.alloc(Math.max(0, size - text.length), ' ');
     writeFileSync(path, Buffer.concat([text, padding]), { flag: 'r+' });
   } catch {
-    // The disk is full. Serving clients matters more than being able to restore the setting.
+    // The disk is full. The sysctl is changed without a record, because serving clients matters
+    // more than being able to restore it.
   }
 }
 

@@ -4,7 +4,7 @@ import { errorCode } from '../../base/errors.ts';
 import { formatIp } from '../../base/ip.ts';
 
 export interface TcpSocket {
-  /** The local address; null for a wildcard. */
+  /** The socket's local address, or null if it is bound to all addresses. */
   readonly address: string | null;
   readonly port: number;
   readonly isListening: boolean;
@@ -20,8 +20,9 @@ export function tcpSockets(): readonly TcpSocket[] {
 }
 
 /**
- * Whether a socket listens at this local address. True if that cannot be read. The kernel lists
- * listeners first, so the connections, which may be many, are not read.
+ * Whether a socket listens at this local address. If /proc cannot be read, the answer is true. The
+ * kernel lists listeners before connections, so reading stops before the connections, which may be
+ * many.
  */
 export async function hasListener(address: string, port: number): Promise<boolean> {
   try {
@@ -51,7 +52,8 @@ function parseRow(row: string): TcpSocket[] {
   const [, local = '', , state, , , , , , inode = ''] = row.trim().split(/\s+/);
   if (state !== TCP_LISTEN && state !== TCP_ESTABLISHED) return [];
   const [hex = '', port = ''] = local.replace(/^0{16}FFFF0000/, '').split(':');
-  // 32-bit words in host order, which is little-endian on all supported CPUs.
+  // /proc prints an address as 32-bit words in the host's byte order, which is little-endian on all
+  // supported CPUs.
   const address = /^0+$/.test(hex) ? null : formatIp(Buffer.from(hex, 'hex').swap32());
   const isListening = state === TCP_LISTEN;
   return [{ address, port: Number.parseInt(port, 16), isListening, inode }];
@@ -90,7 +92,10 @@ function read(path: string): string {
   return readFileSync(path, 'latin1');
 }
 
-/** Null if the process or file is gone, or hidden from this user. */
+/**
+ * Returns the result of `access`, or null if it fails because the process or file no longer exists
+ * or is hidden from this user.
+ */
 function optional<T>(access: () => T): T | null {
   try {
     return access();

@@ -16,7 +16,8 @@ export const unmanagedNotePath = (dataDir: string): string => join(dataDir, 'unm
 export function noteUnmanaged(dataDir: string, unmanaged: readonly VipPlacement[]): void {
   const path = unmanagedNotePath(dataDir);
   if (unmanaged.length === 0) rmSync(path, { force: true });
-  // This runs on the thread that renews the lease, which must not wait for the disk.
+  // The file is not synced. This code runs on the thread that renews the lease, so waiting for a
+  // slow disk could let the lease expire.
   else writeAtomicallySync(path, `${JSON.stringify(unmanaged)}\n`, { sync: 'nothing' });
 }
 

@@ -52,13 +52,14 @@ const DEST_ADDR_FAMILY = 11;
 /** IPVS_STATS_ATTR_CONNS */
 const STATS_CONNS = 1;
 
-/** IP_VS_CONN_F_… of the forwarding methods. */
+/** The kernel's numbers for the forwarding methods (IP_VS_CONN_F_…). */
 const METHODS = { masquerade: 0, tunnel: 2, direct: 3 } as const;
 /** The low three bits of the flags are the method. */
 const METHOD_MASK = 0x7;
 /**
- * IP_VS_SVC_F_SCHED1, for the hashing schedulers sh and mh: try another destination when the chosen
- * one has weight 0. SCHED2 stays unset, so the client's port is not part of the hash.
+ * The flag IP_VS_SVC_F_SCHED1. It makes the hashing schedulers `sh` and `mh` try another
+ * destination when the chosen one has weight 0. The related flag SCHED2, which would add the
+ * client's port to the hash, is not set.
  */
 const HASH_FALLBACK = 0x8;
 const EMPTY = Buffer.alloc(0);
@@ -209,7 +210,10 @@ export function decodeDest(bytes: Buffer, family: 4 | 6): IpvsDestRow | null {
   };
 }
 
-/** For a local destination, the kernel reports "local" instead of "masquerade". */
+/**
+ * Decodes a destination's forwarding method. For a destination on this host, the kernel reports the
+ * method "local" instead of "masquerade", so both are decoded as `masquerade`.
+ */
 function methodOf(flags: number): IpvsMethod {
   const bits = flags & METHOD_MASK;
   if (bits === METHODS.direct) return 'direct';

@@ -3,11 +3,12 @@
  * service, whose destinations are those backends. The service is selected by a packet mark (fwmark)
  * that our nftables rules set; see rules.ts for why.
  *
- * A destination that leaves a plan is kept with weight 0 until its last connection has ended.
- * Removing it would break its connections at their next packet, which `resetBackend` and `release`
- * do on purpose. Our services are read from the kernel each time. Those with marks that this
- * process did not assign belong to a previous agent, and are removed once their connections have
- * ended.
+ * Removing a destination breaks its connections at their next packet. So when a backend leaves a
+ * plan, its destination stays, with weight 0, until its last connection has ended. Only
+ * `resetBackend` and `release`, whose purpose is to end connections, remove it earlier.
+ *
+ * Our services are read from the kernel for each change. A service whose mark this process did not
+ * assign was left by a previous agent, and is removed once its connections have ended.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -45,8 +46,9 @@ import { nextMark, VirtualServers } from './virtual-servers.ts';
 const IDLE_TCP_SECONDS = 432_000;
 
 /**
- * The nftables sets keep the elements of earlier self-tests, so that repeating a test changes
- * nothing. Once one set has this many of them, those of all earlier tests are dropped.
+ * Each self-test of the network needs elements in our nftables sets. They stay after the test, so
+ * that repeating it needs no change to the table. Once one set has this many such elements, those
+ * of all earlier tests are dropped.
  */
 const SELF_TEST_ELEMENTS_MAX = 32_768;
 
@@ -57,11 +59,15 @@ const keyOf = ({ address, port, protocol }: Frontend): string => `${address} ${p
 const selfTestKeyOf = (family: 4 | 6): string => `self-test ${family}`;
 const serviceKey = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
 
-/** Serves the self-test's plan in addition to the frontends' plans. */
+/**
+ * Lets the self-test of the network send its packets through IPVS, by installing a plan for the
+ * test beside the frontends' plans.
+ */
 export interface PlanHost {
   /**
-   * Replaces the previous self-test of this address family, and ends its connections. The table
-   * changes only for a new backend, or for a port that no earlier plan had.
+   * Installs the plan for a self-test. It replaces the previous test's plan in this address family,
+   * and ends that test's connections. The nftables table changes only if the plan has a backend or
+   * a port that no earlier plan had.
    */
   installSelfTest(selfTestPlan: ForwardPlan): Promise<void>;
 }
@@ -76,7 +82,10 @@ export interface Marks {
 }
 
 export interface VirtualServerForwarder extends Forwarder, PlanHost {
-  /** Forgets all plans and leaves the kernel as it is, for a forwarder in another process. */
+  /**
+   * Forgets all plans without changing the kernel, so that a forwarder in another process can take
+   * over. Returns the marks that the other forwarder needs.
+   */
   handOver(): Promise<Marks>;
 }
 
@@ -94,7 +103,10 @@ class IpvsForwarder implements VirtualServerForwarder {
   readonly #check = ipvsTableCheck();
   #servers: VirtualServers | null = null;
   #plans: readonly ForwardPlan[] = [];
-  /** The latest self-test of each address family. They share one mark per family. */
+  /**
+   * The plan of the latest self-test in each address family. Successive tests in one family use the
+   * same packet mark.
+   */
   readonly #selfTestPlans = new Map<4 | 6, ForwardPlan>();
   /**
    * The set elements for self-tests, including earlier ones, so that repeating a test does not
@@ -105,11 +117,14 @@ class IpvsForwarder implements VirtualServerForwarder {
   readonly #marks: Map<string, number>;
   #lastMark: number | null;
   /**
-   * For each current plan, its present and former backends. Packets to a former backend must still
-   * be masqueraded.
+   * For each current plan, its present and former backends. A former backend may still get packets
+   * of existing connections, and those must still be masqueraded.
    */
   #targets = new Map<string, Map<string, ForwardBackend>>();
-  /** The table's elements as this process set them; valid while the table is intact. */
+  /**
+   * The elements that this process last wrote to the nftables table. They describe the table only
+   * as long as no other program has damaged it.
+   */
   #rules: IpvsElements | null = null;
   /** The VIPs that are queued for release. Further VIPs can join them until the release begins. */
   #leaving: {
@@ -199,10 +214,12 @@ class IpvsForwarder implements VirtualServerForwarder {
   }
 
   /**
-   * Resets idle connections to a backend, at most `limit.connections` in one call. A connection
-   * with neither end on this host is reset only if the backend has left the plan and is to lose all
-   * its connections. IPVS goes on counting such a connection as open until its destination is
-   * removed, which happens after the last batch.
+   * Resets idle connections to a backend, at most `limit.connections` in one call.
+   *
+   * A connection whose client and backend are both on other hosts is reset only if the backend has
+   * left the plan and is to lose all its connections. IPVS goes on counting such a connection as
+   * open after the reset, until the backend's destination is removed. That removal follows the call
+   * that resets the last connections.
    */
   async endIdle(frontend: Frontend, backend: IpvsDestKey, limit: IdleLimit): Promise<number> {
     const isUsed = (): boolean =>
@@ -230,7 +247,10 @@ class IpvsForwarder implements VirtualServerForwarder {
     }
   }
 
-  /** VIPs that leave together share one update. */
+  /**
+   * Ends the connections of a VIP that has left this host, and returns their number. VIPs that are
+   * released at the same time share one update of the nftables table.
+   */
   async release(address: string): Promise<number> {
     if (this.#leaving === null) {
       const addresses = new Set<string>();
@@ -352,9 +372,13 @@ class IpvsForwarder implements VirtualServerForwarder {
     return servers;
   }
 
-  /** Adds services before the rules refer to them, and removes them after no rule does. */
+  /**
+   * Installs the plans. An IPVS service is added before any nftables rule sets its mark, and is
+   * removed only after no rule sets that mark any more.
+   */
   async #apply(plans: readonly ForwardPlan[]): Promise<void> {
-    // A host without IPVS has no services to remove, so that is not an error without plans.
+    // If there are no plans, a kernel without IPVS is not an error: nothing needs to be added, and
+    // there can be no services to remove.
     if (plans.length === 0 && !this.#isThere()) {
       this.#plans = plans;
       // The nftables table may still exist: loading a saved ruleset restores it without IPVS.
@@ -409,8 +433,9 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   async #syncRules(servers: VirtualServers): Promise<void> {
     const wanted = await inSlices(this.#clock, this.#elements());
-    // Keep the table while any IPVS service remains, even without plans. Without its NAT chain, the
-    // kernel would stop translating the packets of established connections too.
+    // Keep the nftables table while any of our IPVS services remains, even if there are no plans.
+    // Such a service may still have established connections, and without the table's NAT chain the
+    // kernel would stop translating their packets.
     const isNeeded = this.#plans.length > 0 || servers.services().length > 0;
     const before = readInstalled(this.#check, this.#rules);
     if (isNeeded) return this.#install(before, wanted);
@@ -445,8 +470,9 @@ class IpvsForwarder implements VirtualServerForwarder {
       for (const row of servers.destinations(service)) {
         if (backends.has(destOf(row)) || !retire(servers, service, row)) left++;
       }
-      // A service whose plan has backends stays even if it is empty. The rules still set its mark,
-      // and without the service those packets would reach this host's own server.
+      // Keep a service whose plan has backends, even if it has no destinations at the moment. The
+      // nftables rules still set its mark, and without the service the marked packets would be
+      // delivered to this host's own server.
       if (left > 0 || backends.size > 0) continue;
       this.#marks.delete(key);
       servers.removeService(service);
@@ -454,12 +480,18 @@ class IpvsForwarder implements VirtualServerForwarder {
   }
 }
 
-/** UDP has no established state: all of its connections count as inactive. */
+/**
+ * The number of a destination's open connections. UDP has no established state, so IPVS reports all
+ * UDP connections as inactive, and they must be included.
+ */
 function openConnections({ active, inactive }: IpvsDestRow, { protocol }: Frontend): number {
   return protocol === 'udp' ? active + inactive : active;
 }
 
-/** Forwarding without NAT cannot change the destination port. */
+/**
+ * Throws if a backend that is reached without NAT has another port than its frontend, because only
+ * NAT can change a packet's destination port.
+ */
 function refuseUnroutable(plans: readonly ForwardPlan[]): void {
   for (const { name, port, backends } of plans) {
     const wrong = backends.find((item) => item.mode !== 'masquerade' && item.port !== port);

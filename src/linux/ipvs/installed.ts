@@ -19,7 +19,11 @@ export function ipvsTableCheck(): TableCheck {
   return check;
 }
 
-/** @param written the elements that this process has set, if any */
+/**
+ * Reports what the kernel's table contains, so that the caller can work out what to change.
+ *
+ * @param written the elements that this process last wrote to the table, or null if it wrote none
+ */
 export function readInstalled(check: TableCheck, written: IpvsElements | null): Installed {
   if (!tableExists('inet', IPVS_TABLE)) return 'missing';
   check.verify();

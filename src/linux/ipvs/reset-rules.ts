@@ -4,15 +4,19 @@ import type { Connection } from '../netlink/conntrack.ts';
 import { ADDRESS_TYPE, addSet } from '../nftables/sets.ts';
 import { IPVS_TABLE } from './rules.ts';
 
-/** The priority of these chains in the input hook, where IPVS takes packets at priority 99. */
+/**
+ * The priority of the reset chains in the input hook. They must see a packet before IPVS, which
+ * takes it at priority 99.
+ */
 const BEFORE_IPVS = 96;
 
 /** The chain for each address family. Each has one rule, and a set of the same name. */
 export const RESET_CHAINS = { 4: 'resets4', 6: 'resets6' } as const;
 
 /**
- * A script that answers these connections with a TCP reset for a moment, before IPVS sees their
- * packets: IPVS cannot delete single connections. The chain exists only after its first use.
+ * Returns an nft script that, for a short time, answers the packets of these connections with a TCP
+ * reset before IPVS sees them. It is needed because IPVS cannot delete single connections. The
+ * script also creates its chain, which does not exist before the first reset.
  */
 export function resetRules(
   family: 4 | 6,

@@ -1,13 +1,16 @@
 /**
- * The nftables rules that direct packets to IPVS. Pure text.
+ * The nftables rules that direct packets to IPVS. This module only builds text.
  *
- * Our services are selected by mark, not by address. These rules mark the packets that open a
- * connection to a VIP that is currently local. So no rule changes when a VIP moves, a host that
- * does not hold the VIP leaves its own clients alone, and one transaction switches between
- * forwarding and refusing. The mark lasts for one hook, so other software does not see it.
+ * Our IPVS services are selected by a packet mark instead of an address. The rules mark a packet
+ * that opens a connection to a VIP, but only while the VIP is on this host. That has three
+ * advantages:
+ * - No rule changes when a VIP moves.
+ * - A host that does not hold the VIP does not intercept its own processes' connections to it.
+ * - One transaction switches a frontend between forwarding and refusing connections.
  *
- * DNATed packets are also masqueraded, so that replies return through this host. Directly routed
- * packets keep the VIP as their destination, and keep their source.
+ * The mark is cleared again right after IPVS, so other software does not see it. Packets whose
+ * destination IPVS translates (DNAT) are also masqueraded, so that replies return through this
+ * host. With direct routing, packets keep both the VIP as their destination and their source.
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -16,7 +19,10 @@ import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
 import { TABLE } from '../nftables/nft.ts';
 import { ADDRESS_TYPE, declareMap, declareSet, endpointKey } from '../nftables/sets.ts';
 
-/** Separate from our other tables, which are replaced for other reasons. */
+/**
+ * The IPVS rules have a table of their own, so that they stay in place when one of our other tables
+ * is replaced.
+ */
 export const IPVS_TABLE = `${TABLE}_ipvs`;
 
 /**
@@ -45,12 +51,13 @@ export interface MarkedPlan {
   readonly targets: readonly ForwardBackend[];
 }
 
-/** By the name of a set or map, its elements. */
+/** Maps the name of each set or map in the table to its elements. */
 export type IpvsElements = ReadonlyMap<string, ReadonlySet<string>>;
 
 /**
- * The set and map elements for these plans. The chains are the same for all plans: adding and
- * deleting chains would cost the kernel far more, and connections would go untranslated meanwhile.
+ * The elements that the table's sets and maps need for these plans. A plan adds only elements, and
+ * no chains. Adding and deleting chains would cost the kernel far more, and connections would go
+ * untranslated meanwhile.
  */
 export function* ipvsElements(plans: readonly MarkedPlan[]): Work<IpvsElements> {
   return new Map([
@@ -93,8 +100,8 @@ const declarations = [
 ];
 
 /**
- * A table without this chain was written by Holdfast 0.8.0 or earlier, and has sets that can crash
- * an older nft.
+ * The name of a chain by which the table's version is recognized. A table without this chain was
+ * written by Holdfast 0.8.0 or earlier, and has sets that can crash an older nft.
  */
 export const REFUSING_CHAIN = 'refusing';
 

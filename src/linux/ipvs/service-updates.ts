@@ -5,8 +5,9 @@ import type { IpvsDest, IpvsDestKey, IpvsDestRow, IpvsService, IpvsServiceKey } 
 import type { VirtualServers } from './virtual-servers.ts';
 
 /**
- * The IPVS schedulers, each with its fallbacks. Maglev (mh) moves only the clients of a removed
- * backend; sh, for kernels before 4.18, moves nearly all clients.
+ * For each scheduler in the spec, the IPVS schedulers to try, best first. When a backend is
+ * removed, Maglev hashing (`mh`) reassigns only that backend's clients. Its fallback `sh`, for
+ * kernels before 4.18, reassigns nearly all clients.
  */
 const schedulers: Readonly<Record<Scheduler, readonly string[]>> = {
   'round-robin': ['rr'],
@@ -72,7 +73,8 @@ function putService(
 ): void {
   if (installed !== undefined && names.includes(installed.scheduler)) return;
   for (const [index, scheduler] of names.entries()) {
-    // ENOENT: this kernel has no such scheduler, and no module of it either.
+    // ENOENT means that this kernel lacks the scheduler, even as a module. That is tolerated as
+    // long as there is another scheduler to try.
     const bearable = index < names.length - 1 ? [Errno.ENOENT] : [];
     const isPut = unless(bearable, () => {
       if (installed === undefined) servers.addService({ ...key, scheduler });

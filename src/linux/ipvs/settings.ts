@@ -20,7 +20,10 @@ const pathOf = ({ name }: Setting): string => writablePath(name.replaceAll('.', 
 
 const isOn = (setting: Setting): boolean => readFileSync(pathOf(setting), 'utf8').trim() !== '0';
 
-/** Why a setting is off that this process cannot turn on, or null. */
+/**
+ * If a required sysctl is off and this process cannot turn it on, returns the reason. Otherwise
+ * returns null.
+ */
 export function settingMissing(): string | null {
   for (const setting of settings) {
     try {

@@ -1,9 +1,11 @@
 /**
- * The transactions that bring the IPVS table to its wanted elements. Pure.
+ * Computes the nftables transactions that give the IPVS data path's table the wanted elements.
+ * Pure.
  *
- * A kernel without preemption keeps its CPU for a whole transaction, so a large change is split.
- * The table works after each part: a frontend's entry changes in one transaction, and the elements
- * that it needs come before it and leave after it.
+ * A kernel without preemption runs nothing else on a CPU during a transaction, so a large change is
+ * split into several. The table must work after each of them. So the element that marks or refuses
+ * a frontend's connections changes in a single transaction. The elements that it depends on are
+ * added before that transaction, and those that it no longer needs are deleted after it.
  */
 import type { Work } from '../../base/slices.ts';
 import { replaceTable } from '../nftables/nft.ts';
@@ -89,7 +91,10 @@ function* pack(steps: readonly (readonly Change[])[]): Work<string[]> {
   return changes.length === 0 ? scripts : [...scripts, scriptOf(changes)];
 }
 
-/** Deletions come first, because a map's key may come back with another value. */
+/**
+ * Builds the nft script for these changes. Deletions come first, because a map's value is changed
+ * by deleting its key and adding the key again.
+ */
 function scriptOf(changes: readonly Change[]): string {
   const ordered = ['delete', 'add'].flatMap((verb) => changes.filter((it) => it.verb === verb));
   const commands = Map.groupBy(ordered, (it) => `${it.verb} element inet ${IPVS_TABLE} ${it.set}`);

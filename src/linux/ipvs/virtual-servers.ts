@@ -40,7 +40,7 @@ export class VirtualServers {
     this.#netlink = netlink;
   }
 
-  /** Null where the kernel has no IPVS now. */
+  /** Connects to IPVS. Returns null if the kernel has no IPVS at the moment. */
   static open(): VirtualServers | null {
     const netlink = GenericNetlink.open(IPVS_FAMILY, IPVS_VERSION);
     return netlink === null ? null : new VirtualServers(netlink);
@@ -73,7 +73,10 @@ export class VirtualServers {
     this.#service(Command.setService, service, 'change');
   }
 
-  /** Its connections continue only as long as their destinations are served by another service. */
+  /**
+   * Removes one of our services. Its connections break, except those to a destination that another
+   * service also has.
+   */
   removeService(service: IpvsServiceKey): void {
     assert(isOurs(service.mark), 'a service of somebody else is never removed');
     unless([Errno.ESRCH], () =>
@@ -140,8 +143,9 @@ export class VirtualServers {
 }
 
 /**
- * The next free mark after `last`. A recently freed mark is reused last, because the kernel would
- * give the old destination's connections to a new one with the same mark.
+ * The next free packet mark after `last`. Marks are assigned in rotation, so that a freed mark
+ * stays unused for as long as possible. If it were reused soon, the kernel would attach the
+ * connections of a removed destination to the new destination under that mark.
  */
 export function nextMark(last: number | null, taken: ReadonlySet<number>): number {
   let mark = last ?? LAST_MARK;

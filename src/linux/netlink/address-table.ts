@@ -1,13 +1,15 @@
 /**
- * The kernel's address table, for the `vip` module. Our addresses can be recognized without stored
- * state: by their address protocol (Linux 5.18), and by a label (IPv4) or metric (IPv6), which
- * older kernels also keep. A VIP expires unless its lifetime is refreshed.
+ * Adds and removes VIPs in the kernel's address table, for the `vip` module. Each VIP is added with
+ * a lifetime, and expires unless that is refreshed. Our addresses can be recognized without stored
+ * state, by their address protocol (IFA_PROTO, since Linux 5.18). For older kernels they also have
+ * a special label (IPv4) or metric (IPv6).
  *
- * The VIP must never become this host's primary address. An IPv6 VIP is deprecated, so it is not
- * selected as a source. For IPv4, the order of the interface's addresses matters instead: the
- * kernel prefers the first as a source, and kubelet uses it as the node's address. So the VIP comes
- * after the host's own address. If there is none, the VIP gets host scope, which is never a source,
- * but which the kernel would list before all other addresses.
+ * The VIP must never become this host's primary address. An IPv6 VIP is therefore flagged as
+ * deprecated, so that the kernel does not select it as a source. For IPv4, the order of the
+ * interface's addresses matters instead: the kernel prefers the first as a source, and kubelet uses
+ * it as the node's address. So the VIP is placed after the host's own address. If the interface has
+ * no such address, the VIP gets host scope, with which it is never a source. That scope is not used
+ * otherwise, because the kernel lists host-scope addresses first.
  */
 import { defined } from '../../base/assert.ts';
 import type { Clock } from '../../base/clock.ts';
@@ -48,13 +50,19 @@ const LABEL_MAX_CHARS = 15;
 /** linux/if_addr.h */
 const IFA_F_NODAD = 0x02;
 const IFA_F_NOPREFIXROUTE = 0x200;
-/** RT_SCOPE_… of linux/rtnetlink.h. A host-scope address gets ARP replies, but is not a source. */
+/**
+ * Address scopes (RT_SCOPE_… of linux/rtnetlink.h). The kernel answers ARP for an address with host
+ * scope, but does not choose it as the source of a connection.
+ */
 const SCOPE_HOST = 254;
 const SCOPE_GLOBAL = 0;
 
 /** Maintains kernel state that must come and go with a VIP's address. */
 export interface AddressListener {
-  /** The VIP was added or refreshed, on an interface with these global addresses of the host. */
+  /**
+   * Called when the VIP has been added or its lifetime refreshed. `hostAddresses` are the host's
+   * own global addresses on the VIP's interface.
+   */
   onPut(vip: string, hostAddresses: readonly AddressRow[]): void;
   onRemove(vips: readonly string[]): void;
   close(): void;
@@ -110,7 +118,10 @@ function links(socket: NetlinkSocket): Link[] {
   }));
 }
 
-/** Documentation addresses, which match only the default route. */
+/**
+ * Addresses that are reserved for documentation. No network uses them, so a route lookup for one
+ * finds the default route.
+ */
 const ANYWHERE = { 4: '192.0.2.1', 6: '2001:db8::1' } as const;
 
 export function defaultRoute(
@@ -133,7 +144,8 @@ function put(
   lifetimeSeconds: number,
   listener?: AddressListener,
 ): Map<VipPlacement, unknown> {
-  // List once for all VIPs, because with many that is the slowest step.
+  // List the host's addresses once for all VIPs, because with many VIPs the listing is the slowest
+  // step.
   const rows = listAddresses(socket);
   const layouts = new Map<string, Layout>();
   const failures = new Map<VipPlacement, unknown>();
@@ -234,15 +246,17 @@ function removeRow(socket: NetlinkSocket, row: AddressRow): void {
 }
 
 /**
- * If another program added the VIP as the primary address of its subnet, deleting it would also
- * delete the host's own address, unless promote_secondaries is set.
+ * Sets `promote_secondaries` on the interface before a VIP is deleted. Another program may have
+ * added the VIP as the primary address of its subnet. Without this sysctl, the kernel would then
+ * delete the subnet's other addresses with the VIP, including the host's own.
  */
 function keepNeighbors(index: number): void {
   const name = `net/ipv4/conf/${nameOfInterface(index)}/promote_secondaries`;
   try {
     if (readSetting(name) === '0') changeSettingAtOnce(name, '1');
   } catch {
-    // The interface is gone, or a container lacks permission and the host's setting applies.
+    // The interface no longer exists, or a container lacks permission to write the sysctl. In the
+    // second case, the value that the host already has applies.
   }
 }
 

@@ -1,7 +1,7 @@
 /**
- * Lists and deletes conntrack entries (ctnetlink, linux/netfilter/nfnetlink_conntrack.h). Dumps
- * yield to the event loop between pages, because the table may be large and the agent holds a
- * lease.
+ * Lists and deletes conntrack entries (ctnetlink, linux/netfilter/nfnetlink_conntrack.h). A
+ * listing, or *dump*, yields to the event loop after each page. The table may be large, and reading
+ * it in one go could keep the agent from renewing its lease in time.
  */
 
 import { formatIp, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
@@ -37,12 +37,15 @@ const CTA_PROTO_SRC_PORT = 2;
 const CTA_PROTO_DST_PORT = 3;
 const CTA_PROTOINFO_TCP = 1;
 const CTA_PROTOINFO_TCP_STATE = 1;
-/** Which fields of the tuple count (net/netfilter/nf_internals.h): destination, protocol. */
+/**
+ * A dump's filter has flags that say which fields of a connection's tuple to compare
+ * (net/netfilter/nf_internals.h). We use the destination address and the protocol.
+ */
 const CTA_FILTER_ORIG_FLAGS = 1;
 const CTA_FILTER_REPLY_FLAGS = 2;
 const FILTER_IP_DST = 1 << 1;
 const FILTER_PROTO_NUM = 1 << 3;
-/** IPS_SEEN_REPLY (linux/netfilter/nf_conntrack_common.h), in the last byte. */
+/** Bits in the last byte of an entry's status (IPS_… of linux/netfilter/nf_conntrack_common.h). */
 const SEEN_REPLY = 1 << 1;
 const ASSURED = 1 << 2;
 const DST_NAT = 1 << 5;
@@ -59,9 +62,12 @@ export interface Endpoint {
 }
 
 /**
- * An `open` connection can carry data. A `reset` entry lasts for ten seconds: if the server sent
- * the reset, a new SYN with the same tuple reopens it with the same NAT (nf_conntrack_proto_tcp.c).
- * A `closed` entry only waits to expire.
+ * The state of a conntrack entry.
+ * - `open`: the connection can carry data.
+ * - `reset`: a TCP reset has ended it, and the entry stays for ten seconds. If the server sent the
+ *   reset, a new SYN with the same addresses and ports reopens the entry, and is translated in the
+ *   same way as before (nf_conntrack_proto_tcp.c).
+ * - `closed`: the entry only waits to expire.
  */
 export type ConnectionState = 'open' | 'reset' | 'closed';
 
@@ -83,18 +89,23 @@ export interface Connection {
   readonly secondsLeft: number;
   /** Identifies this entry to the kernel. */
   readonly key: Uint8Array;
-  /** The original tuple, which matches any entry between this client and address. */
+  /**
+   * The addresses and ports of the original direction, encoded for the kernel. Unlike `key`, this
+   * also matches a later entry with the same addresses and ports.
+   */
   readonly ends: Uint8Array;
 }
 
 /**
- * A dump can be filtered for one address. With more addresses than this, one dump of the whole
- * table is always used instead of a filtered dump for each.
+ * The kernel can filter a dump for only one address, so listing several addresses takes either one
+ * filtered dump for each, or one dump of the whole table. With more addresses than this, the whole
+ * table is always dumped.
  */
 const MAX_FILTERED = 8;
 /**
- * The fixed cost of a dump, expressed in entries. Even a filtered dump makes the kernel walk all
- * hash buckets, which takes as long as this process needs to skip this many unwanted entries.
+ * The fixed cost of a dump, used to choose between several filtered dumps and one of the whole
+ * table. Even a filtered dump makes the kernel walk all hash buckets. That takes as long as this
+ * process needs to skip this many unwanted entries.
  */
 const ENTRIES_PER_DUMP = 4_000;
 
@@ -126,7 +137,10 @@ interface Listing {
 
 export class Conntrack {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
-  /** A separate socket for deletions, because the other is busy until its dump has ended. */
+  /**
+   * Deletions have a socket of their own, because the socket that lists entries is busy until its
+   * dump has ended.
+   */
   readonly #ending = new NetlinkSocket(NETLINK_NETFILTER);
   /** Serializes dumps. */
   readonly #inTurn = serial();
@@ -146,8 +160,9 @@ export class Conntrack {
   }
 
   /**
-   * Deletes and returns the connections to `address` that `fits` selects. Callers should leave
-   * closed connections to expire, because a busy minute leaves thousands of them.
+   * Deletes the connections to `address` for which `fits` is true, and returns them. `fits` should
+   * leave out closed connections: they expire by themselves, and after a busy minute there would be
+   * thousands to delete.
    */
   async end(
     address: string,
@@ -208,7 +223,10 @@ export class Conntrack {
     return this.#inTurn(() => this.#drop(connections));
   }
 
-  /** Deletes any new entries with the tuples of these ended connections. */
+  /**
+   * Deletes any entries that have been created for the same addresses and ports since these
+   * connections were ended.
+   */
   forget(connections: readonly Connection[]): void {
     for (const { ends } of connections) deleteEntry(this.#ending, ends);
   }
@@ -235,8 +253,8 @@ export class Conntrack {
       return waiting.done;
     }
     const visitors = new Map([[address, visitor]]);
-    // The dump gets its own turn of the event loop, because even an empty one can take the kernel
-    // 10 ms.
+    // The dump gets a turn of the event loop to itself, so that it does not add to other work that
+    // blocks the thread. Even a dump of an empty table can take the kernel 10 ms.
     const done = this.#inTurn(() =>
       inOwnTurn(() => {
         if (this.#waiting.get(key)?.visitors === visitors) this.#waiting.delete(key);
@@ -322,7 +340,8 @@ function sharesDump([first = '', ...others]: readonly string[]): boolean {
     const entries = Number(readSetting('net/netfilter/nf_conntrack_count'));
     return entries < others.length * ENTRIES_PER_DUMP;
   } catch {
-    // The module is not loaded yet, so the table is empty.
+    // conntrack's size cannot be read because its kernel module is not loaded yet. The table is
+    // then empty, so one dump of all of it is fastest.
     return true;
   }
 }
@@ -362,7 +381,10 @@ function nested(type: number, ...attributes: readonly Uint8Array[]): Buffer {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
 
-/** The bytes of the original destination address, as Latin-1. Much faster than decoding. */
+/**
+ * The entry's original destination address, as raw bytes in a Latin-1 string. This is much faster
+ * than decoding the entry, so it is used to skip unwanted entries.
+ */
 function destinationOf(bytes: Buffer): string {
   const types = [
     CTA_TUPLE_ORIG,
@@ -393,7 +415,8 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
   if (!original || !to || !answers) return null;
   const id = attributes.get(CTA_ID);
   const ends = Buffer.concat([header(bytes.readUInt8(0)), nested(CTA_TUPLE_ORIG, original)]);
-  // Without the ID, a new connection with the same tuple could be deleted instead.
+  // The key includes the entry's ID. Otherwise a deletion by this key could hit a newer connection
+  // with the same addresses and ports.
   const key = id === undefined ? ends : Buffer.concat([ends, attribute(CTA_ID, id)]);
   const state = stateOf(attributes.get(CTA_PROTOINFO));
   return {

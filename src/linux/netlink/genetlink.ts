@@ -1,6 +1,7 @@
 /**
- * Generic netlink (linux/genetlink.h), whose families get their IDs when their modules are loaded.
- * This handles only the envelope, not a family's attributes.
+ * A client for generic netlink (linux/genetlink.h). Each kernel subsystem that uses it, such as
+ * IPVS, is a *family*, and gets a numeric ID when its module is loaded. This file looks that ID up
+ * and handles the message headers. The caller encodes the family's own attributes.
  */
 import { Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString } from './message.ts';
@@ -9,7 +10,9 @@ import { type NetlinkRequest, NetlinkSocket } from './socket.ts';
 const NETLINK_GENERIC = 16;
 /** struct genlmsghdr: command, version, two bytes reserved. */
 const HEADER_BYTES = 4;
-/** The controller family, which resolves the others. */
+/**
+ * The fixed ID of the kernel's controller family, which is asked for the IDs of all other families.
+ */
 const GENL_ID_CTRL = 16;
 const CTRL_CMD_GETFAMILY = 3;
 const CTRL_ATTR_FAMILY_ID = 1;
@@ -86,9 +89,10 @@ function envelope(command: number, version: number, attributes: readonly Uint8Ar
 const requested = new Set<string>();
 
 /**
- * Looks up a family's ID. If the kernel is asked by name for a missing family, it runs modprobe,
- * and the caller waits. So each family is requested by name only once, when the agent starts. The
- * ID is then taken from the list of all families, which loads no module.
+ * Looks up a family's ID. A request by name makes the kernel run modprobe if the family is missing,
+ * and blocks the caller meanwhile. So each family is requested by name only once, when the agent
+ * starts, to get its module loaded. The ID itself is always taken from the list of all families,
+ * which loads no module and so does not wait.
  */
 function familyId(socket: NetlinkSocket, name: string): number | null {
   const request = (attributes: readonly Uint8Array[]): NetlinkRequest => ({

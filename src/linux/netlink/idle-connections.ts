@@ -2,8 +2,10 @@
  * Resets idle connections of a VIP at both ends. The idle time is derived from the conntrack
  * timeout, which every packet restarts.
  *
- * If one end is a local socket, it is destroyed, which resets the peer. If both ends are remote,
- * each is provoked into sending a segment (nudge.ts), which this host answers with a reset.
+ * If one end of a connection is a socket on this host, that socket is destroyed, and the kernel
+ * sends a reset to the other end. If both ends are on other hosts, each is sent a packet that
+ * provokes a TCP segment in reply (a *nudge*, see nudge.ts). This host answers that segment with a
+ * reset.
  */
 import type { ForwardBackend, ForwardPlan, IdleLimit } from '../../lb/ports.ts';
 import { readSetting } from '../host/sysctls.ts';
@@ -18,15 +20,18 @@ export interface IdleConnections {
   readonly backend: Pick<ForwardBackend, 'address' | 'port'>;
   readonly limit: IdleLimit;
   /**
-   * Whether connections with both ends remote may be reset too. That requires that this host may
-   * send from the VIP, and that it can stop forwarding them.
+   * Whether connections whose ends are both on other hosts may be reset too. For that, this host
+   * must be allowed to send from the VIP, and must be able to stop forwarding those connections.
    */
   readonly mayNudge: boolean;
-  /** Stops forwarding these connections, if deleting their conntrack entries does not. */
+  /**
+   * Stops forwarding these connections. A data path supplies this if deleting their conntrack
+   * entries is not enough to stop it.
+   */
   readonly intercept?: (connections: readonly Connection[]) => Promise<void>;
 }
 
-/** Returns how many have ended. */
+/** Resets the idle connections from the frontend to the backend, and returns their number. */
 export async function endIdle(
   conntrack: Conntrack,
   { frontend, backend, limit, mayNudge, intercept }: IdleConnections,
@@ -68,8 +73,9 @@ async function endElsewhere(
 ): Promise<void> {
   await conntrack.drop(connections);
   nudge(connections);
-  // Delete the entries that the provoked segments have created, as after resetBackend(). Otherwise
-  // the client's next connection from the same port would match one, and not be translated.
+  // The segments that the clients sent in reply to the nudge have created new conntrack entries,
+  // without NAT. Delete them, as resetBackend() does. Otherwise a client's next connection from the
+  // same port would match such an entry, and not be translated.
   conntrack.forget(connections);
   // Now provoke the server's end. The conntrack entry that this creates is kept, so that a firewall
   // accepts the server's reply.

@@ -17,8 +17,9 @@ const SOCKET_TYPE = 3 | 0x800 | 0x80000;
 /** RTMGRP_LINK | RTMGRP_TC | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR of linux/rtnetlink.h. */
 const ROUTE_GROUPS = 0x1 | 0x8 | 0x10 | 0x100;
 /**
- * As bits, RTNLGRP_… of linux/rtnetlink.h: IPV4_ROUTE, IPV6_ROUTE, IPV4_RULE, IPV6_RULE, and
- * IPV4_NETCONF and IPV6_NETCONF, which report changes of forwarding and rp_filter.
+ * The multicast groups that report changes of routing, as a bit mask. In order, they are these
+ * RTNLGRP_… of linux/rtnetlink.h: IPV4_ROUTE, IPV6_ROUTE, IPV4_RULE, IPV6_RULE, IPV4_NETCONF and
+ * IPV6_NETCONF. The last two report changes of forwarding and rp_filter.
  */
 const WAY_GROUPS = [7, 11, 8, 19, 24, 25].reduce((bits, group) => bits | (1 << (group - 1)), 0);
 /** NFNLGRP_NFTABLES (7) of linux/netfilter/nfnetlink.h, as a bit. */
@@ -26,7 +27,10 @@ const NFT_GROUPS = 1 << 6;
 /** NFNL_SUBSYS_NFTABLES; NFT_MSG_DELTABLE, DELCHAIN and DELRULE of linux/netfilter/nf_tables.h. */
 const NFT_SUBSYSTEM = 10;
 const NFT_REMOVALS: readonly number[] = [2, 5, 8];
-/** struct nfgenmsg, then the table's name as the first attribute of each of these messages. */
+/**
+ * The offset of the table's name in the payload of those messages. The name is the first attribute,
+ * and follows struct nfgenmsg and the attribute's header.
+ */
 const NFT_TABLE_NAME_AT = 4 + 4;
 /** NFT_MSG_NEWTABLE, DELTABLE, NEWCHAIN, DELCHAIN, NEWRULE and DELRULE. */
 const NFT_CHANGES: readonly number[] = [0, 2, 3, 5, 6, 8];
@@ -56,8 +60,9 @@ const EVENTS_PER_POLL = 256;
 
 /**
  * Calls `onChange` from the event loop, once for all events that have arrived by then. Its argument
- * is true if something was removed from the fence's nftables tables, or if nftables events were
- * lost, so that the fence may lack rules.
+ * says whether the fence may have lost rules. That is the case if something was removed from the
+ * fence's nftables tables, and also if nftables events were lost, since one of them may have
+ * reported a removal.
  */
 export function watchKernel(
   clock: Clock,
@@ -113,14 +118,15 @@ export function watchRules(clock: Clock, onChange: () => void): { close(): void 
 }
 
 /**
- * Listens for changes of links and addresses, but not for refreshes of an address's lifetime: ours
- * are refreshed each second, and others by DHCP. A socket filter drops those events in the kernel,
- * because a thousand of them would overflow the socket, and an overflow counts as a change.
+ * Listens for changes of links and addresses. The kernel also sends an event whenever an address's
+ * lifetime is refreshed, which happens each second for a VIP, and at times by DHCP for other
+ * addresses. A socket filter drops those events in the kernel. Otherwise a thousand of them would
+ * overflow the socket, and after an overflow we must assume a change and reread the state.
  */
 function listenToLinks(): number {
   const fd = listen(NETLINK_ROUTE, ROUTE_GROUPS);
-  // The offsets of two timestamps in the attribute with struct ifa_cacheinfo. If they differ, the
-  // address was only refreshed.
+  // The offsets of an address's creation time and update time in the attribute that holds struct
+  // ifa_cacheinfo. If the two times differ, the event reports a refresh and not a new address.
   const [createdAt, updatedAt] = [12, 16];
   attachFilter(fd, [
     [loadByte, 0, 0, Header.type],
@@ -142,8 +148,10 @@ function listenToLinks(): number {
 }
 
 /**
- * Loading a large forwarding table would overflow the socket with each transaction, and an overflow
- * counts as a change. So the kernel drops datagrams that begin with an addition to such a table.
+ * Listens for changes of nftables. When the agent loads a large table for a data path, the events
+ * of each transaction would overflow the socket, and after an overflow we must assume that the
+ * fence has lost rules. So a socket filter drops the datagrams that begin with an addition to such
+ * a table.
  */
 function listenToNftables(): number {
   const fd = listen(NETLINK_NETFILTER, NFT_GROUPS);
@@ -209,7 +217,8 @@ function drain(fd: number, buffer: Buffer, isNews: Source['matters']): News {
     }
     const errno = lastErrno();
     if (errno === Errno.EAGAIN) return { found: events > 0, matters };
-    // The queue overflowed, so something changed. The socket remains usable.
+    // ENOBUFS means that the socket's queue overflowed and events were lost, so a change must be
+    // assumed. The socket remains usable.
     if (errno !== Errno.ENOBUFS && errno !== Errno.EINTR) {
       throw new KernelError('read events of the kernel', errno);
     }

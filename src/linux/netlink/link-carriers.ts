@@ -1,11 +1,15 @@
 /**
- * Finds the lower interfaces that currently carry an interface's frames. A bond that fails over, or
- * a bridge whose uplink returns, keeps its own carrier, but switches need a new gratuitous ARP or
- * unsolicited NA. Pure.
+ * Finds the lower interfaces that currently carry an interface's frames, such as a bond's active
+ * slave. When a bond fails over, or a bridge's uplink returns, the bond or bridge itself shows no
+ * change of carrier. Its frames now use another switch port, however, so its VIPs must be announced
+ * again. A change in the lower interfaces reveals that. Pure.
  */
 import type { LinkRow } from './rtnetlink.ts';
 
-/** Names in alphabetical order; empty for an interface without lower ones. */
+/**
+ * The names of the interfaces that carry the frames of `link`, in alphabetical order. The list is
+ * empty if `link` has no lower interfaces.
+ */
 export function carriersOf(link: LinkRow, links: readonly LinkRow[]): readonly string[] {
   const found = new Map<number, string>();
   const descend = (from: LinkRow): void => {

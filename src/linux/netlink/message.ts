@@ -44,7 +44,10 @@ export function encodeMessage(header: NetlinkHeader, payload: Uint8Array): Buffe
   return message;
 }
 
-/** Takes the bounds of a message, header included. */
+/**
+ * A callback that gets the offsets at which one message, including its header, starts and ends in a
+ * datagram.
+ */
 export type MessageVisitor = (datagram: Buffer, start: number, end: number) => void;
 
 /** Calls `visit` for each complete message of a datagram. */
@@ -57,7 +60,10 @@ export function visitMessages(datagram: Buffer, visit: MessageVisitor): void {
   }
 }
 
-/** The payload is a view into `datagram`. */
+/**
+ * Decodes the message between `start` and `end`. Its payload is not copied, and so changes if
+ * `datagram` is overwritten.
+ */
 export function decodeMessage(datagram: Buffer, start: number, end: number): NetlinkMessage {
   return {
     type: u16At(datagram, start + Header.type),
@@ -98,7 +104,10 @@ export function fromCString(bytes: Buffer): string {
   return bytes.toString('latin1', 0, end < 0 ? bytes.length : end);
 }
 
-/** The attributes by type, without the nested and byte-order flags; the last of a type counts. */
+/**
+ * Decodes attributes into a map from type to value. The flags for nesting and byte order are
+ * removed from each type. If a type occurs more than once, the last value is kept.
+ */
 export function decodeAttributes(bytes: Buffer): ReadonlyMap<number, Buffer> {
   const result = new Map<number, Buffer>();
   visitAttributes(bytes, 0, (type, start, end) => result.set(type, bytes.subarray(start, end)));

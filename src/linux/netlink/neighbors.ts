@@ -17,7 +17,10 @@ const NDA_LLADDR = 2;
 /** struct ndmsg */
 const NDMSG_BYTES = 12;
 
-/** `aa:bb:cc:dd:ee:ff` of a neighbor on the interface `index`; null while it is not known. */
+/**
+ * The MAC of a neighbor on the interface `index`, as `aa:bb:cc:dd:ee:ff`. Null while the kernel
+ * does not know it.
+ */
 export function neighborMac(socket: NetlinkSocket, index: number, address: string): string | null {
   const entry = lookUp(socket, index, address);
   const mac = entry && decodeAttributes(entry.subarray(NDMSG_BYTES)).get(NDA_LLADDR);
@@ -40,7 +43,10 @@ export function neighborState(
   return state & (NUD_NOARP | NUD_PERMANENT) || flags & NTF_EXT_LEARNED ? 'static' : 'learned';
 }
 
-/** Makes the kernel probe a learned neighbor by unicast. The entry stays in use meanwhile. */
+/**
+ * Makes the kernel check, by a unicast ARP or NDP request, that a neighbor still has the MAC in its
+ * entry. The kernel goes on using that MAC meanwhile.
+ */
 export function confirmNeighbor(socket: NetlinkSocket, index: number, address: string): void {
   const routerFlag = (lookUp(socket, index, address)?.readUInt8(10) ?? 0) & NTF_ROUTER;
   const payload = requestFor(index, address, routerFlag);

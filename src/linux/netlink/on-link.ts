@@ -14,8 +14,8 @@ import type { NetlinkSocket } from './socket.ts';
 const MAX_LOOKUPS = 8;
 
 /**
- * One link's addresses. A /128 that is in none of its subnets gets the prefix length of the on-link
- * route that covers it.
+ * Returns one interface's addresses with corrected prefix lengths. A /128 address that lies in none
+ * of the interface's subnets gets the prefix length of the on-link route that covers it.
  */
 export function withOnLinkPrefixes(
   socket: NetlinkSocket,
@@ -34,9 +34,10 @@ export function withOnLinkPrefixes(
 }
 
 /**
- * The prefix length of the on-link route that covers an address, or 128. A lookup of the address
- * itself would find its local route, so nearby addresses are looked up instead. Several are tried,
- * because a nearby address may have such a route too.
+ * The prefix length of the on-link route that covers an address, or 128 if there is none. A route
+ * lookup for the address itself would only find the kernel's `local` route for it, so nearby
+ * addresses are looked up instead. Several are tried, because a nearby address may be on this host
+ * too.
  */
 function onLinkPrefixLength(socket: NetlinkSocket, { address, index }: AddressRow): number {
   for (const bit of [0x80, 0x08, 0x01]) {

@@ -1,4 +1,7 @@
-/** Host routes for a routing daemon to export, and the interfaces of existing routes. */
+/**
+ * Adds a kernel route to each routed VIP, which a routing daemon such as FRR or BIRD then
+ * announces. Also looks up which interfaces existing routes use.
+ */
 
 import { existsSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
@@ -61,7 +64,10 @@ export class RouteDevice {
     unless([Errno.ESRCH], () => this.#socket.acknowledge({ ...request, payload }));
   }
 
-  /** Removes the addresses of control-plane VIPs, which FRR exports as connected routes. */
+  /**
+   * Removes those of these addresses that Holdfast has put on an interface, as it does with a
+   * control-plane VIP. While such an address exists, FRR announces it as a connected route.
+   */
   expire(addresses: readonly string[]): void {
     const ours = new Set(listOurs(this.#socket).map(({ address }) => address));
     removeAddresses(

@@ -36,7 +36,7 @@ export interface RoutingRule {
   readonly from: LinkAddress | null;
   readonly to: LinkAddress | null;
   readonly table: number;
-  /** `suppress_prefixlength 0` */
+  /** Whether the rule ignores a default route in its table (`suppress_prefixlength 0`). */
   readonly skipsDefaultRoute: boolean;
   readonly goto: number;
 }
@@ -75,7 +75,7 @@ export function changeRule(socket: NetlinkSocket, verb: 'add' | 'delete', rule: 
   unless([Errno.ENOENT], () => socket.acknowledge({ type, flags, payload, what }));
 }
 
-/** In the order in which the kernel tries them. */
+/** Lists the family's rules in the order in which the kernel tries them. */
 export function listRules(socket: NetlinkSocket, family: IpFamily): readonly ListedRule[] {
   return dumpFamily(socket, RTM_GETRULE, family, []).map((bytes) => {
     const attributes = decodeAttributes(bytes.subarray(HEADER_BYTES));

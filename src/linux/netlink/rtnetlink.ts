@@ -90,7 +90,10 @@ export interface LinkRow {
   readonly isPair?: boolean;
   /** A TUN or TAP device, such as the port of a virtual machine. */
   readonly isTap?: boolean;
-  /** Null unless it is a bridge. Lists the families whose frames it passes through netfilter. */
+  /**
+   * Null unless the link is a bridge. `filtered` lists the address families whose bridged frames
+   * pass through netfilter.
+   */
   readonly bridge: { readonly filtered: readonly IpFamily[] } | null;
 }
 
@@ -103,7 +106,10 @@ export interface AddressRow {
   /** The low byte of IFA_F_…, of linux/if_addr.h. */
   readonly flags: number;
   readonly label: string;
-  /** Its creator (IFA_PROTO, Linux 5.18); 0 if the kernel does not report it. */
+  /**
+   * The number of the program that added the address (IFA_PROTO, since Linux 5.18), or 0 if the
+   * kernel does not report one.
+   */
   readonly protocol: number;
   /** The metric of its prefix route. */
   readonly metric: number;
@@ -197,7 +203,7 @@ function number(bytes: Buffer | undefined): number | null {
 }
 
 export interface Hop {
-  /** The index of the interface by which it leaves. */
+  /** The index of the interface by which packets leave on this route. */
   readonly index: number;
   readonly gateway: string | null;
 }
@@ -208,8 +214,8 @@ export interface RouteRow extends Hop {
 }
 
 /**
- * The route to `destination` (4 or 16 bytes), by the interface `index` where that is given; null
- * where the kernel knows none.
+ * Looks up the kernel's route to `destination` (4 or 16 bytes), and returns null if there is none.
+ * If `index` is given, the route must leave by that interface.
  */
 export function routeTo(
   socket: NetlinkSocket,
@@ -281,7 +287,9 @@ function gatewayOf(attributes: ReadonlyMap<number, Buffer>): string | null {
 }
 
 interface ListedAddress {
-  /** The message's payload without its lifetimes. */
+  /**
+   * The kernel's message about the address, without the lifetimes, which change between listings.
+   */
   readonly bytes: Buffer;
   readonly row: AddressRow | null;
 }
@@ -358,8 +366,9 @@ function decodeAddress(bytes: Buffer): AddressRow | null {
  * are updated.
  */
 export function addAddress(socket: NetlinkSocket, vip: VipPlacement, address: NewAddress): void {
-  // struct ifa_cacheinfo: preferred, valid, created, updated. Preferred 0 is "deprecated": usable,
-  // and never chosen as a source.
+  // struct ifa_cacheinfo has four fields: the preferred lifetime, the valid lifetime, and two
+  // timestamps. The preferred lifetime stays 0, which makes the address "deprecated": it is usable,
+  // but the kernel does not choose it as a source.
   const cacheInfo = Buffer.alloc(16);
   cacheInfo.writeUInt32LE(address.validSeconds, 4);
   const header = addressHeader(address.bytes, address.bytes.length * 8, address.index);

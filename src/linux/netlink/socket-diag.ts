@@ -17,7 +17,10 @@ const IPPROTO_TCP = 6;
 const TCP_ESTABLISHED = 1;
 const ALL_STATES = 0xffff_ffff;
 
-/** struct inet_diag_req_v2, and the socket's cookie in it and in struct inet_diag_msg. */
+/**
+ * The size of struct inet_diag_req_v2, and the offsets of fields in that request and in the reply,
+ * struct inet_diag_msg. A *cookie* is the kernel's unique ID for a socket.
+ */
 const REQUEST_BYTES = 56;
 const ID = 8;
 const REQUEST_COOKIE = ID + 40;
@@ -43,7 +46,10 @@ const ADDRESSES_PER_DUMP = 128;
 export class SocketDiag {
   readonly #socket = new NetlinkSocket(NETLINK_SOCK_DIAG);
 
-  /** False if no local socket has this tuple, or the kernel cannot destroy it. */
+  /**
+   * Destroys the local socket that is connected from `own` to `other`. Returns false if there is no
+   * such socket, or if the kernel cannot destroy it.
+   */
   destroy(own: Endpoint, other: Endpoint): boolean {
     const request = requestFor(own, other);
     let cookie: Buffer | null = null;
@@ -111,7 +117,11 @@ function requestFor(own: Endpoint, other: Endpoint): Buffer {
   return request;
 }
 
-/** inet_diag bytecode. A jump to its end accepts the socket, and a jump past the end rejects it. */
+/**
+ * Builds a filter, in inet_diag bytecode, for the sockets that are connected to one of `addresses`.
+ * In that bytecode, a jump to the program's end accepts a socket, and a jump past the end rejects
+ * it.
+ */
 function destinationFilter(addresses: readonly string[]): Buffer {
   const op = (code: number, yes: number, no: number): Uint8Array =>
     Uint8Array.of(code, yes, no & 0xff, no >> 8);

@@ -1,7 +1,10 @@
 /**
- * A synchronous netlink socket: each call returns after the kernel has replied, which it does
- * within the system call, so no event can intervene. Releasing an address depends on this:
- * "returned" must mean "acknowledged". The npm package `netlink` is asynchronous, and aborts the
+ * A synchronous netlink socket: each call returns only after the kernel has replied. The kernel
+ * replies within the system call, so nothing else runs on this thread in between. Releasing a VIP
+ * depends on this: when the call returns, the kernel must have confirmed that the address is
+ * removed.
+ *
+ * The npm package `netlink` is not used, because it is asynchronous, and because it aborts the
  * process when a multicast queue overflows.
  */
 
@@ -50,7 +53,10 @@ export const NLM_F_REPLACE = 0x100;
 export const NLM_F_EXCL = 0x200;
 export const NLM_F_CREATE = 0x400;
 
-/** The kernel fills dumps in pages; 32 KiB is what iproute2 offers, too. */
+/**
+ * The size of the receive buffer. The kernel sends a dump in datagrams ("pages") that fit it.
+ * iproute2 uses the same size.
+ */
 const RECEIVE_BYTES = 32 * 1024;
 /**
  * The kernel flags a dump as interrupted if the listed objects change meanwhile, and the dump is
@@ -62,7 +68,7 @@ const ANSWER_TIMEOUT_SECONDS = 2;
 
 export interface NetlinkRequest {
   readonly type: number;
-  /** In addition to REQUEST, ACK and DUMP, which are set as needed. */
+  /** Further NLM_F_… flags. The socket itself sets REQUEST, ACK and DUMP as needed. */
   readonly flags?: number;
   readonly payload: Uint8Array;
   /** Describes the request in error messages. */
@@ -72,7 +78,10 @@ export interface NetlinkRequest {
 type Delimiter = Pick<NetlinkRequest, 'type' | 'payload'>;
 
 export class NetlinkSocket {
-  /** -1 once closed, because the number may be reused at once. */
+  /**
+   * The socket's descriptor. It is set to -1 on closing, because the kernel may give the same
+   * number to another file at once.
+   */
   #fd: number;
   readonly #buffer = Buffer.alloc(RECEIVE_BYTES);
   readonly #kernel = Buffer.alloc(12);
@@ -92,7 +101,10 @@ export class NetlinkSocket {
     this.#exchange(request, NLM_F_REQUEST | NLM_F_ACK | (request.flags ?? 0), () => undefined);
   }
 
-  /** As {@link acknowledge}, in one datagram between the messages that delimit a transaction. */
+  /**
+   * Like {@link acknowledge}, but sends `request` as a transaction: in one datagram, between the
+   * messages `begin` and `end`.
+   */
   transact(request: NetlinkRequest, begin: Delimiter, end: Delimiter): void {
     this.#sequence = (this.#sequence + 1) >>> 0;
     // All three messages share one sequence number, because the kernel reports a failed commit as
@@ -106,7 +118,10 @@ export class NetlinkSocket {
     while (!this.#readPage(request.what, () => undefined));
   }
 
-  /** The one object that answers `request`; null where the kernel sends none. */
+  /**
+   * Sends `request` and returns the kernel's single answer, or null if the kernel only acknowledges
+   * it.
+   */
   ask(request: NetlinkRequest): NetlinkMessage | null {
     let answer: NetlinkMessage | null = null;
     const flags = NLM_F_REQUEST | NLM_F_ACK | (request.flags ?? 0);
@@ -121,7 +136,10 @@ export class NetlinkSocket {
     return this.dumpAs(request, (page, start, end) => copyOf(page, start, end));
   }
 
-  /** As {@link dump}, without a copy. `convert` must not keep `page`, which is overwritten. */
+  /**
+   * Like {@link dump}, but passes each message to `convert` without copying it. `convert` must not
+   * keep `page`, because the next read overwrites that buffer.
+   */
   dumpAs<T>(
     request: NetlinkRequest,
     convert: (page: Buffer, start: number, end: number, position: number) => T,
@@ -141,8 +159,9 @@ export class NetlinkSocket {
   }
 
   /**
-   * As {@link dump}, but with a turn of the event loop after each page: for lists that may be long.
-   * What changes meanwhile may be missing or stale. No other call may be made before the end.
+   * Like {@link dump}, but yields to the event loop after each page, so that a long list does not
+   * block the thread. Objects that change during the dump may be missing or out of date. The socket
+   * must not be used for anything else until the dump has ended.
    */
   async dumpInTurns(
     request: NetlinkRequest,

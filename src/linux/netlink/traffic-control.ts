@@ -40,7 +40,10 @@ const SIDES: Readonly<Record<Direction, number>> = { ingress: 0xfffffff2, egress
 const TCMSG_BYTES = 20;
 
 const FIRST_PRIORITY = 1;
-/** Used if a classifier of another kind or protocol occupies the first priority. */
+/**
+ * Our filters normally have the first tc priority. They get this one if the first is taken by a
+ * classifier of another kind or protocol.
+ */
 const FALLBACK_PRIORITY = 2;
 /** ETH_P_ALL in network order. */
 const EVERY_PROTOCOL = 0x0300;
@@ -50,9 +53,9 @@ export interface Filter {
   readonly name: string;
   readonly programName: string;
   /**
-   * The filter's tc handle. When the filter is moved to the front, the new copy needs another
-   * handle, so it alternates between this number and the next. Other tools count their handles from
-   * 1.
+   * The filter's tc handle. To move the filter to the front, a new copy is added before the old one
+   * is removed, and the two need different handles. So the handle alternates between this number
+   * and the next. Other tools count their handles from 1, and so stay clear of both.
    */
   readonly handle: number;
 }
@@ -72,8 +75,8 @@ export const RESPONDER_FILTER: Filter = {
   handle: 0x4856,
 };
 /**
- * Our filters, in the order in which they should run. The responder, which answers ARP and NDP for
- * Service VIPs, is attached last, and so ends up in front.
+ * Our filters, in the order in which they should run. The newest filter runs first, so the
+ * responder, which answers ARP and NDP for Service VIPs, gets to the front by being attached last.
  */
 export const OUR_FILTERS: readonly Filter[] = [RESPONDER_FILTER, FENCE_FILTER, RELAY_FILTER];
 
@@ -93,7 +96,7 @@ interface Position {
 }
 
 export interface InstalledFilter extends Position {
-  /** Null for a foreign filter. */
+  /** Which of our filters this is, or null if it belongs to other software. */
   readonly owner: Filter | null;
   /** The id of its eBPF program, if it has one. */
   readonly id: number | null;
@@ -101,7 +104,10 @@ export interface InstalledFilter extends Position {
 
 export const DIRECTIONS: readonly Direction[] = ['ingress', 'egress'];
 
-/** Adds the qdisc if it is missing. See {@link removeIdleClsact} for the cost. */
+/**
+ * Adds the `clsact` qdisc to the interface if it is missing. Adding it briefly drops all outgoing
+ * traffic; see {@link removeIdleClsact}.
+ */
 export function addClsact(socket: NetlinkSocket, index: number): void {
   unless([Errno.EEXIST], () =>
     socket.acknowledge({
@@ -204,7 +210,10 @@ export function listFilters(socket: NetlinkSocket, { index, direction }: Hook): 
   });
 }
 
-/** Removes our filter. The qdisc stays: see {@link removeIdleClsact}. */
+/**
+ * Removes our filter. The qdisc stays, because removing it briefly drops all outgoing traffic; see
+ * {@link removeIdleClsact}.
+ */
 export function removeFilters(
   socket: NetlinkSocket,
   index: number,
@@ -229,8 +238,9 @@ function deleteFilter(socket: NetlinkSocket, hook: Hook, position: Position): vo
 }
 
 /**
- * Removes the qdisc if it has no filters, and returns whether it did. Not done on every agent stop:
- * adding or removing it briefly drops all outgoing traffic (qdisc_graft in net/sched/sch_api.c).
+ * Removes the `clsact` qdisc if it has no filters, and returns whether it did. Adding or removing
+ * the qdisc briefly drops all of the interface's outgoing traffic (qdisc_graft in
+ * net/sched/sch_api.c), so this is not done every time that the agent stops.
  */
 export function removeIdleClsact(socket: NetlinkSocket, index: number): boolean {
   const isInUse = (direction: Direction): boolean =>
@@ -265,7 +275,8 @@ function dumpFilters(socket: NetlinkSocket, index: number, direction: Direction)
     socket
       .dump({ type: RTM_GETTFILTER, payload, what })
       .filter((message) => message.payload.length >= TCMSG_BYTES)
-      // A filter chain without a filter in it is listed as well, with handle 0.
+      // The kernel also lists an entry with handle 0 for a filter chain, even an empty one. Skip
+      // it, because it is not a filter.
       .filter((message) => message.payload.readUInt32LE(8) !== 0)
   );
 }

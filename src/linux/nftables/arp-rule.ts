@@ -1,15 +1,18 @@
 /**
  * Keeps ARP for a VIP on the VIP's own interface. By default, Linux answers ARP for any of its IPv4
- * addresses on any interface (the weak host model). A static rule drops ARP requests for a VIP on
- * all interfaces but its own. The rule needs no renewal, and stays if the agent is killed. ARP
- * replies pass, because this host resolves clients on any interface.
+ * addresses on any interface (the weak host model). So an nftables rule drops ARP requests for a
+ * VIP on all interfaces but the VIP's own. Unlike the fence, the rule needs no renewal, and it
+ * stays if the agent is killed. ARP replies are not dropped, because this host must be able to
+ * resolve clients on any interface.
  *
- * Linux also uses the VIP as the sender of ARP requests on other interfaces. Strict neighbors,
- * including most routers, ignore those, and others would learn a wrong MAC for the VIP. So
- * arp_announce is set to use the interface's own address.
+ * Linux also uses the VIP as the sender of its own ARP requests on other interfaces. Strict
+ * neighbors, including most routers, ignore such requests, and other neighbors would learn a wrong
+ * MAC for the VIP. So the sysctl `arp_announce` is set to make the kernel use the interface's own
+ * address.
  *
- * IPv6 has neither problem. A host with only IPv6 VIPs still gets the table, with an empty chain.
- * Its first IPv4 VIP then only updates an existing table, which happens in the background.
+ * IPv6 has neither problem. A host with only IPv6 VIPs still gets the nftables table, with an empty
+ * chain. If an IPv4 VIP is added later, the table only has to be updated, which can be done in the
+ * background without blocking the agent.
  */
 
 import { Backoff } from '../../base/backoff.ts';
@@ -39,10 +42,16 @@ import { deleteTable, deleteTableLater } from './removal.ts';
 import { rulesIn, TableCheck } from './table-check.ts';
 
 const ARP_ANNOUNCE = 'net/ipv4/conf/all/arp_announce';
-/** "Always use the best local address for this target" (ip-sysctl of the kernel). */
+/**
+ * The value of `arp_announce` that makes an ARP request's sender an address that suits its target
+ * (ip-sysctl in the kernel docs).
+ */
 const BEST_LOCAL_ADDRESS = 2;
 const ARP_IGNORE = 'net/ipv4/conf/all/arp_ignore';
-/** With these values the kernel answers only for the addresses of the receiving interface. */
+/**
+ * With these values of `arp_ignore`, the kernel answers ARP only for the addresses of the interface
+ * on which the request arrived.
+ */
 const ownInterfaceOnly: readonly number[] = [1, 2];
 /**
  * The delays before retrying a rule that nft has rejected. They are long because each attempt
@@ -52,11 +61,17 @@ const FIRST_RETRY_MS: Millis = 10_000;
 const MAX_RETRY_MS: Millis = 10 * 60_000;
 
 export class WeakHostRule {
-  /** Kept open: closing a netfilter socket waits for any nftables commit in progress. */
+  /**
+   * This socket stays open, because closing a netfilter socket blocks the thread until any nftables
+   * transaction in progress has been committed.
+   */
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #updates = new BackgroundUpdates();
   readonly #check = new TableCheck('arp', TABLE, this.#netfilter);
-  /** The rules that this process installed; valid while the table is intact. */
+  /**
+   * The text of the rules that this process last installed. It describes the kernel's table only as
+   * long as no other program has damaged that table.
+   */
   #body: string | null = null;
   #refused: { readonly body: string; readonly gap: Gap; readonly retryAt: Millis } | null = null;
   readonly #retry = new Backoff({ firstMs: FIRST_RETRY_MS, maxMs: MAX_RETRY_MS });
@@ -80,10 +95,11 @@ export class WeakHostRule {
   }
 
   /**
-   * Restricts ARP replies for exactly these VIPs to their own interfaces; idempotent. A host that
-   * rejects the rule holds its VIPs without it, which cannot cause a second holder.
+   * Restricts ARP replies for exactly these VIPs to their own interfaces. Idempotent. If the kernel
+   * rejects the rule, the host holds its VIPs anyway, because answering on extra interfaces cannot
+   * give a VIP a second holder.
    *
-   * @param mayWait whether the VIPs are safe without the table for a moment
+   * @param mayWait returns whether the VIPs can safely do without the table for a moment
    */
   set(vips: readonly VipPlacement[], mayWait = (): boolean => false): void {
     if (!sameData(vips, this.#wanted.vips)) this.#wanted = { vips, body: arpRules(vips) };
@@ -131,8 +147,8 @@ export class WeakHostRule {
 
   #writeSync(isInstalled: boolean, mayWait: () => boolean): void {
     const { body } = this.#wanted;
-    // A background creation of the table is aborted below, but its nft may still commit. The wanted
-    // state must then be written again afterwards.
+    // The code below aborts any creation of the table that runs in the background, but its nft
+    // process may still commit. In that case the wanted state must be written again afterwards.
     const mayReturn = this.#creation !== null;
     this.#creation = null;
     this.#updates.reset(null);
@@ -152,8 +168,8 @@ export class WeakHostRule {
   }
 
   /**
-   * Whether the rule for this VIP is still being installed. False once nft has rejected the rule,
-   * so that the VIP does not wait for the retries.
+   * Whether the VIP must wait because its rule is still being installed. The answer is false once
+   * nft has rejected the rule, so that the VIP is not held up by the retries.
    */
   lags(address: string): boolean {
     return this.#refused === null && this.#updates.lags(address);
@@ -169,8 +185,8 @@ export class WeakHostRule {
         this.#creation = null;
         this.#check.expect(rulesIn(body));
         this.#check.verify();
-        // Another program may have removed or flushed the table during the update. No later call of
-        // set() would follow from that, so check again now.
+        // Another program may have removed or flushed the table during the update. Nothing would
+        // call set() again because of that, so check the table now.
         if (body !== '' && body === this.#wanted.body) this.#converge(mayWait);
       },
       onFailure: (error) => this.#refuse(body, error),
@@ -220,14 +236,19 @@ function ignoresOtherInterfaces(): boolean {
   }
 }
 
-/** Sets arp_announce, until the host's settings are restored. */
+/**
+ * Makes the kernel send ARP requests from the interface's own address instead of a VIP. The sysctl
+ * stays until Holdfast restores the host's settings. If it cannot be set, returns a description of
+ * the problem and its remedy.
+ */
 function setArpAnnounce(): Gap | null {
   try {
     if (Number(readSetting(ARP_ANNOUNCE)) >= BEST_LOCAL_ADDRESS) return null;
     changeSetting(ARP_ANNOUNCE, String(BEST_LOCAL_ADDRESS));
     return null;
   } catch (error) {
-    // A container may lack permission. Neighbors on the VIP's own link still reply.
+    // A container may lack permission to write the sysctl. That is only reported, because neighbors
+    // on the VIP's own link still answer this host's ARP requests.
     const follows = 'routers on links other than the VIP’s may not answer this host';
     const remedy = `set net.ipv4.conf.all.arp_announce to ${BEST_LOCAL_ADDRESS}`;
     return gapOf('arp-announce', follows, error, remedy);

@@ -4,24 +4,29 @@
  * of other programs. The table *covers* an address if it has the rules for that address.
  */
 
-/** `signal` aborts when the result is no longer wanted. */
+/** An asynchronous change of the table. `signal` is aborted when its result is no longer wanted. */
 export type Step = (signal: AbortSignal) => Promise<void>;
 
 export interface Update {
   /**
-   * A step for a change that cannot wait. It starts at once, and aborts a running update instead of
-   * waiting for it. Only another urgent step delays it. Its outcome is ignored, because `run`
-   * follows and must have the same effect.
+   * An optional first step, for a part of the change that cannot wait. It aborts any running update
+   * and starts at once, unless another urgent step is still running. Whether it succeeds is
+   * ignored, because `run` follows it and must make the same change again.
    */
   readonly urgent?: Step;
-  /** Must replace the result of any earlier update. */
+  /**
+   * Writes the change. It must produce the wanted table whatever earlier updates have left there.
+   */
   readonly run: Step;
   /**
    * The addresses that the table covers after this update, written as the caller will later pass
    * them to `covers` and `lags`.
    */
   readonly addresses: ReadonlySet<string>;
-  /** Like `onFailure`, called only if nothing has superseded this update. */
+  /**
+   * Called when the update has succeeded. Neither this nor `onFailure` is called if a newer update
+   * has superseded this one.
+   */
   readonly onSuccess?: () => void;
   readonly onFailure: (error: unknown) => void;
 }
@@ -30,7 +35,10 @@ export class BackgroundUpdates {
   #covered: ReadonlySet<string> = new Set();
   #running: Update | null = null;
   #next: Update | null = null;
-  /** Aborted if the table was written in another way since the running update began. */
+  /**
+   * Aborts the running update. That happens when the table is written in another way, such as by an
+   * urgent step, while the update runs.
+   */
   #current = new AbortController();
   #urgent: { readonly abort: AbortController; readonly done: Promise<void> } | null = null;
   #nextUrgent: Step | null = null;
@@ -64,7 +72,10 @@ export class BackgroundUpdates {
     if (this.#running === null) void this.#drain();
   }
 
-  /** Aborts the running update, which may have taken effect already. Another must be requested. */
+  /**
+   * Aborts the running update. It may or may not have taken effect, so the caller must request
+   * another update to bring the table into a known state.
+   */
   abortRunning(): void {
     this.#current.abort();
   }
@@ -108,7 +119,8 @@ export class BackgroundUpdates {
           : update.addresses;
         if (!signal.aborted && this.#next === null) update.onSuccess?.();
       } catch (error) {
-        // The failed update may have taken effect in part.
+        // The failed update may have taken effect in part, so only the addresses that were covered
+        // both before it and by it are certain.
         this.#covered = this.#covered.intersection(update.addresses);
         if (!signal.aborted && this.#next === null) update.onFailure(error);
       }

@@ -1,12 +1,13 @@
 /**
- * Redirects this host's connections to a VIP to a loopback listener. The dedicated table sees only
- * locally generated packets.
+ * Redirects the connections that this host's processes open to a VIP, so that they reach the local
+ * proxy's listener on loopback instead. The rules have an nftables table of their own, which sees
+ * only packets that this host generates.
  */
 import { ipFamily } from '../../base/ip.ts';
 import { runTool } from '../process/tool.ts';
 
 const TABLE = 'holdfast_local';
-/** Before kube-proxy and others translate (dstnat, -100). */
+/** The redirection must run before the DNAT of kube-proxy and others, which has priority -100. */
 const PRIORITY = -150;
 
 export interface CaughtPort {
@@ -30,15 +31,21 @@ function caughtVipRules(ports: readonly CaughtPort[]): string {
   );
 }
 
-/** @throws OperatingError where nft is missing or refuses */
+/**
+ * Installs the redirection for these ports and their VIPs.
+ *
+ * @throws OperatingError if nft is missing or rejects the rules
+ */
 export async function catchVips(ports: readonly CaughtPort[]): Promise<void> {
-  // As an argument: nftables 0.9.8 cannot read standard input from Node's pipes.
+  // The script is passed as an argument, because nftables 0.9.8 cannot read its standard input from
+  // Node's pipes.
   await runTool('nft', [caughtVipRules(ports)]);
 }
 
 /**
- * Removes the redirection; idempotent. It uses netlink instead of nft, which may be missing or
- * fail: a redirection that outlived its listener would refuse the kubelet's connections.
+ * Removes the redirection. Idempotent. This must work even if nft is missing or fails, so it uses
+ * netlink directly. If the redirection stayed after its listener had closed, the kubelet's
+ * connections to the VIP would be refused.
  */
 export async function releaseVips(): Promise<void> {
   // Imported only here, because it loads native code, which is not available on Windows and which

@@ -12,7 +12,7 @@ export interface Drop {
   readonly clients: 'some' | 'all';
 }
 
-/** The outcome of each rule of a chain for one packet. */
+/** Returns, for the packet under test, the outcome of each rule in the named chain. */
 export type ChainOutcomes = (chain: string) => Promise<Iterable<Outcome>>;
 
 export interface Walk {
@@ -21,14 +21,17 @@ export interface Walk {
   readonly isAccepted: boolean;
 }
 
-/** The matches on the way to a rule, combined. */
+/**
+ * The combined conditions of the jumps that lead to a rule: whether the packet matches them, and
+ * whether that depends on the client.
+ */
 type Path = Pick<Outcome, 'matches' | 'filtersBySource'>;
 
 /** The walk gives up after this many chains, and assumes that the firewall drops some clients. */
 const MAX_CHAINS = 200;
 /**
  * The walk yields to the event loop after this many rules. A block list may have thousands, and
- * this runs on the thread that renews the lease.
+ * evaluating them in one go could keep this thread from renewing the lease in time.
  */
 const RULES_PER_TURN = 100;
 
@@ -77,7 +80,7 @@ export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promi
  * reaches the reject.
  */
 class ChainProgress {
-  /** No client reaches the next rule. */
+  /** Whether all clients have left the chain, so that none reaches the next rule. */
   isComplete = false;
   /** Some clients may leave without a final verdict, and continue in the calling chain. */
   mayReturn = false;
@@ -87,7 +90,12 @@ class ChainProgress {
     return matches !== 'no' && !this.#left.has(selector);
   }
 
-  /** @param isFinal whether the packets that match get their final verdict */
+  /**
+   * Notes that the clients which match a rule leave the chain there.
+   *
+   * @param isFinal whether their packets get a final verdict, instead of coming back to a later
+   *   rule
+   */
   record({ matches, filtersBySource, selector, verdict }: Outcome, isFinal: boolean): void {
     if (!isFinal && verdict?.kind === 'jump') return;
     this.mayReturn ||= !isFinal;

@@ -1,8 +1,10 @@
 /**
- * Sends a packet to the chain of its frontend without a verdict map (see sets.ts). Pure text.
+ * Builds the nftables rules that send a packet to the chain of its frontend. They avoid verdict
+ * maps, for the reason given in sets.ts. This module only builds text.
  *
- * A dispatcher is a chain with a rule for each frontend, and a set of those frontends for each
- * family. Only packets in the sets enter the chain, so other traffic pays for one lookup.
+ * A *dispatcher* consists of a chain with one rule for each frontend, and of one set of those
+ * frontends for each address family. Only packets that match a set enter the chain, so all other
+ * traffic costs just one lookup.
  */
 import type { ForwardPlan } from '../../lb/ports.ts';
 import { declareSet, endpointKey } from './sets.ts';
@@ -18,7 +20,10 @@ export function declareDispatcher(name: string): string {
   return `${sets.join('')}  chain ${name} {\n  }\n`;
 }
 
-/** Two rules for a chain's body. */
+/**
+ * The two rules, for IPv4 and IPv6, that send a frontend's packets from another chain to the
+ * dispatcher's chain.
+ */
 export function enterDispatcher(name: string): string {
   return `    ip daddr . meta l4proto . th dport @${name}4 goto ${name}
     ip6 daddr . meta l4proto . th dport @${name}6 goto ${name}

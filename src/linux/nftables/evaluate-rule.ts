@@ -1,7 +1,8 @@
 /**
- * Evaluates one nftables rule, in the kernel's encoding, for a SYN from an unknown client: whether
- * it matches, whether that depends on the client, and its verdict. Pure. An expression that is not
- * understood may match, and is assumed not to depend on the client.
+ * Predicts what one nftables rule, given in the kernel's encoding, does with a SYN from an unknown
+ * client: whether the rule matches, whether that depends on the client, and what its verdict is.
+ * Pure. If the rule has an expression that this module does not understand, the result is that it
+ * may match, for all clients alike.
  */
 import type { ClientLink } from '../host/client-links.ts';
 import { decodeAttributes, fromCString, u32 } from '../netlink/message.ts';
@@ -9,20 +10,20 @@ import { evaluateMatch } from './xtables-match.ts';
 
 export interface Packet {
   readonly family: 4 | 6;
-  /** 4 or 16 bytes. */
+  /** The packet's destination address, as 4 or 16 bytes. */
   readonly to: Uint8Array;
   readonly port: number;
   /** The client's address, if it is known. */
   readonly from?: Uint8Array | null;
   /** The input and output interfaces of a forwarded packet. */
   readonly links?: { readonly from: string; readonly to: string };
-  /** The interfaces on which it may arrive. */
+  /** The interfaces on which the packet may arrive. */
   readonly arrivals: readonly ClientLink[];
 }
 
 export interface Verdict {
   readonly kind: 'drop' | 'accept' | 'return' | 'jump' | 'goto';
-  /** The target of a jump. */
+  /** The chain to continue in, if the verdict is a jump. */
   readonly chain: string;
 }
 
@@ -55,7 +56,10 @@ const NETWORK_HEADER = 1;
 const TRANSPORT_HEADER = 2;
 const META = { iif: 4, iifname: 6, oifname: 7, nfproto: 15, l4proto: 16 } as const;
 const CT_STATE = 0;
-/** The client as connection tracking has it: NFT_CT_SRC, SRC_IP and SRC_IP6. */
+/**
+ * The keys of a `ct` expression that load the client's address from conntrack: NFT_CT_SRC, SRC_IP
+ * and SRC_IP6.
+ */
 const CT_SOURCES: readonly number[] = [8, 19, 21];
 const CT_STATE_NEW = 8;
 const VERDICTS: ReadonlyMap<number, Verdict['kind']> = new Map([
@@ -103,7 +107,7 @@ class RuleEvaluation {
   #isCertain = true;
   #filtersBySource = false;
   #selector: string | null = '';
-  /** The expressions that make up the current test. */
+  /** The expressions read so far for the rule's current test, such as a load and its comparison. */
   #expressions: (readonly [name: string, data: Attributes])[] = [];
   #verdict: Verdict | null = null;
 
@@ -153,11 +157,13 @@ class RuleEvaluation {
         this.#verdict = DROP;
         return true;
       case 'objref':
-        // It may name a limit or a quota.
+        // The expression refers to a named object, which may be a limit or a quota. The clients
+        // that match could then vary over time, so the rule gets no selector.
         this.#selector = null;
         return true;
       default:
-        // A per-address limit has the source address in a register.
+        // An unknown expression is taken to depend on the client if a register holds the source
+        // address, as it does for a rate limit per address.
         return this.#take([...this.#registers.values()].includes('source') ? 'source' : null);
     }
   }
@@ -166,7 +172,10 @@ class RuleEvaluation {
     return this.#registers.get(at) ?? null;
   }
 
-  /** An expression without a destination register writes to the packet or its metadata. */
+  /**
+   * Stores a value in a register. An expression that writes to the packet or its metadata instead
+   * has no destination register.
+   */
   #load(register: number, value: Value): true {
     this.#registers.set(register, value);
     return true;
@@ -189,7 +198,8 @@ class RuleEvaluation {
   }
 
   #lookUp(data: Attributes): boolean {
-    // The fields of a concatenated lookup are in adjacent registers.
+    // A lookup may use a concatenated key, whose fields are in several registers. So all registers
+    // are searched for the client's address.
     const isSource = [...this.#registers.values()].includes('source');
     const isVerdictMap = data.has(3) && number(data, 3) === 0;
     if (isVerdictMap && isSource) this.#verdict = DROP;
@@ -281,7 +291,10 @@ function compare(value: Value, data: Attributes): boolean | 'source' | null {
   );
 }
 
-/** A rule that names an interface of clients selects them by their location. */
+/**
+ * Evaluates a comparison with the interface on which the packet arrives. A rule that names an
+ * interface on which clients arrive matches them by where they are, and so depends on the client.
+ */
 function compareLinks(
   links: readonly Buffer[],
   wanted: Buffer,

@@ -1,7 +1,7 @@
 /**
- * Tracks what one table of the nftables fence may contain, and builds the commands that clear it
- * for new guards. A *guard* is a chain on an interface that drops the VIPs' frames while there is
- * no lease. Pure.
+ * Tracks what one table of the nftables fence may contain, and builds the commands that clear out
+ * its old rules before new ones are written. A *guard* is a chain on an interface that drops the
+ * VIPs' frames while there is no lease. Pure.
  */
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
@@ -24,16 +24,25 @@ export class TableContents {
   readonly #table: string;
   /** Every address that may be in the table's named sets. Some of them may not be there. */
   #listed: ReadonlySet<string> = new Set();
-  /** The interfaces that have chains, as in {@link Layout}; null if that is uncertain. */
+  /**
+   * The interfaces that have guard chains in the table, written as in {@link Layout.links}. Null if
+   * it is uncertain which they are.
+   */
   #links: string | null = null;
-  /** The most interfaces that may have had chains at once. */
+  /**
+   * The largest number of interfaces that may have had guard chains at once. When the present
+   * interfaces are uncertain, the chains of this many are deleted.
+   */
   #mostLinks = 0;
 
   constructor(table: string) {
     this.#table = table;
   }
 
-  /** Notes that the table is being replaced, by the rules for `layout` or by none. */
+  /**
+   * Notes that the whole table is being replaced with the rules for `layout`, or is being left
+   * without rules if `layout` is null.
+   */
   replace(layout: Layout | null): void {
     if (layout !== null) this.#expect(layout);
     this.#links = null;
@@ -58,7 +67,10 @@ export class TableContents {
     );
   }
 
-  /** The table holds exactly `layout`, and no other script can still change it. */
+  /**
+   * Notes that the table now holds exactly `layout`, and that no nft script is still running that
+   * could change it.
+   */
   confirm(layout: Layout): void {
     this.#listed = this.#expect(layout);
     this.#links = layout.links;

@@ -30,7 +30,10 @@ export class FenceRenewals {
   /** struct sockaddr_in; the port is written before each use. */
   readonly #to = Buffer.alloc(16);
 
-  /** @param fd the socket of another thread's instance; by default a new one */
+  /**
+   * @param fd the socket to send on, if another thread's instance has already opened one. By
+   *   default a new socket is opened.
+   */
   constructor(fd = check(socket(AF_INET, SOCKET_TYPE, 0), 'open a datagram socket')) {
     this.socket = fd;
     this.#to.writeUInt16LE(AF_INET, 0);
@@ -38,8 +41,9 @@ export class FenceRenewals {
   }
 
   /**
-   * Gives the socket the priority that authenticates renewals. The fence's rules ignore datagrams
-   * without it.
+   * Sets the socket priority by which the fence's rules recognize a real renewal. Setting it needs
+   * privileges, and the rules ignore datagrams without it, so an ordinary process cannot open the
+   * fence.
    */
   setPriority(): void {
     const priority = u32(RENEWAL_PRIORITY.value);
@@ -49,7 +53,10 @@ export class FenceRenewals {
     );
   }
 
-  /** Returns whether enough time was left to open the fence. */
+  /**
+   * Opens the fence until shortly before `deadline`. Returns false if too little time is left for
+   * even the shortest timeout.
+   */
   open(deadline: Millis): boolean {
     const leftMs = (deadline - rawNow()) * SLEW_SHARE;
     const step = STEPS_MS.findLastIndex((stepMs) => stepMs <= leftMs);

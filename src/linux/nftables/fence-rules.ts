@@ -21,11 +21,15 @@ import { nftInterface, oneOf, TABLE } from './nft.ts';
 import { declareSet, CONSTANT_KEY as KEY } from './sets.ts';
 
 /**
- * Authenticates renewals: a socket priority above 6 needs CAP_NET_ADMIN or CAP_NET_RAW. A packet
- * mark needs the same, but CNIs rewrite marks.
+ * The socket priority that a renewal datagram must have. It keeps unprivileged processes from
+ * opening the fence, because a priority above 6 needs CAP_NET_ADMIN or CAP_NET_RAW. A packet mark
+ * would need the same privileges, but is not used because CNIs rewrite marks.
  */
 export const RENEWAL_PRIORITY = { value: 0x4846_4846, text: '4846:4846' } as const;
-/** An otherwise unused loopback address ("HF"). */
+/**
+ * The destination of renewal datagrams: a loopback address that nothing else uses. 72 and 70 are
+ * "HF" in ASCII.
+ */
 export const RENEWAL_ADDRESS = '127.72.70.1';
 /**
  * A datagram's destination port says what to do. This port closes the fence, and each of the
@@ -39,7 +43,7 @@ export const SHUT_PORT = 7400;
 export const STEPS_MS: readonly Millis[] = Array.from({ length: 190 }, (_, step) =>
   Math.floor(20 * 1.03 ** step),
 );
-/** Before all other chains. */
+/** The hook priority of the fence's main table, whose chains run before those of other software. */
 export const PRIORITY = -500;
 /**
  * The priority of the fence's second table, which survives `nft flush ruleset` (table-owner.ts).
@@ -53,8 +57,9 @@ export const LEASE_SET = declareSet(SET, ['integer'], {
 });
 const MEMBERS = 'members';
 /**
- * The chain that compares the target of an NDP message with the VIPs when there are many. The
- * guards share this chain, because old versions of nft cannot use a named set for that comparison.
+ * The chain that checks whether an NDP message is about a VIP. It is used when there are many VIPs.
+ * Old versions of nft cannot use a named set for this check, so the VIPs are written into the rule,
+ * and all guards share this chain instead of each having a copy.
  */
 export const TARGETS_CHAIN = 'targets';
 /**
@@ -62,16 +67,21 @@ export const TARGETS_CHAIN = 'targets';
  * each rule because every VIP frame reaches it, and a jump to a shared chain would cost more.
  */
 const UNLESS_LEASED = `${KEY} != @${SET} drop`;
-/** Sends renewals to the chain `renew`. It has exactly one rule. */
+/**
+ * The chain that recognizes renewal datagrams and passes them to the chain `renew`. It has exactly
+ * one rule.
+ */
 export const LOOPBACK_CHAIN = 'loopback';
 
 /**
- * One rule for each step. An element keeps the timeout that it was created with, and `update` moves
- * only its expiry. After a short renewal and a longer one, nft would list the lease as `timeout
- * 292ms expires 372ms`. The kernel rejects such an element, and with it a whole saved ruleset.
+ * Builds the rules that renew the lease's set element, one for each timeout in {@link STEPS_MS}.
  *
- * So `add` first creates a missing element with the longest timeout, and `update` sets the real
- * expiry for the same datagram. `add` does nothing to an element that exists.
+ * Each rule runs `add` and then `update`. `update` alone would not do: an element keeps the timeout
+ * that it was created with, and `update` moves only its expiry. After a short renewal and a longer
+ * one, nft would list the lease as `timeout 292ms expires 372ms`. If an operator saved that
+ * ruleset, the kernel would reject the element on loading, and with it the whole file. So `add`
+ * creates a missing element with the longest timeout, and `update` then sets the real expiry. `add`
+ * does nothing to an element that exists.
  */
 function renewals(verdict: 'accept' | 'drop'): string {
   const create = `add @${SET} { ${KEY} timeout ${STEPS_MS.at(-1)}ms }`;
@@ -82,8 +92,9 @@ function renewals(verdict: 'accept' | 'drop'): string {
 }
 
 /**
- * A script that replaces the set of the members' MACs, in one transaction. Frames from these MACs
- * for the `relayed` VIPs pass the fence without a lease.
+ * Returns an nft script that replaces the set of the members' MACs in one transaction. With the
+ * `relay` data path, the holder forwards a VIP's packets to members that have no lease. So the
+ * fence lets frames for the `relayed` VIPs pass if they come from one of these MACs.
  */
 export function membersAre(relayed: ReadonlySet<string>, macs: ReadonlySet<string>): string {
   if (relayed.size === 0) return '';
@@ -181,7 +192,8 @@ function relayRules(hook: Direction, family: IpFamily, addresses: readonly strin
       ? ['ip', 'icmp type destination-unreachable']
       : ['ip6', 'icmpv6 type packet-too-big'];
   if (hook === 'egress') return [`${ip} saddr ${oneOf(addresses)} meta l4proto tcp accept`];
-  // Path MTU discovery must reach the member that sent the reply.
+  // Accept ICMP "packet too big" errors as well as TCP. The member that sent the oversized reply
+  // must get the error, or path MTU discovery fails.
   return ['meta l4proto tcp', tooBig].map(
     (what) => `ether saddr @${MEMBERS} ${ip} daddr ${oneOf(addresses)} ${what} accept`,
   );

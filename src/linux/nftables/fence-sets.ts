@@ -1,11 +1,12 @@
 /**
- * How the rules of the nftables fence name their addresses. Pure text.
+ * Decides how the VIPs' addresses are written in the rules of the nftables fence. This module only
+ * builds text.
  *
  * If there are few addresses, they are written into each rule, which is fastest per packet. If
- * there are many, they go into named sets that all interfaces share. The reason is the cost of
- * loading them: the kernel sends a notification for each element that a transaction adds, and
- * without preemption it keeps its CPU meanwhile. With a copy of 1,024 VIPs in each rule, that can
- * outlast the lease.
+ * there are many, they go into named sets that all interfaces share, because that is faster to
+ * load. The kernel sends a notification for each element that a transaction adds, and a kernel
+ * without preemption runs nothing else on that CPU meanwhile. With a copy of 1,024 VIPs in each
+ * rule, loading can take so long that the lease expires.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -29,15 +30,18 @@ interface NamedSet {
   readonly elements: readonly string[];
 }
 
-/** The addresses that belong in the named sets: all or none. */
+/**
+ * The addresses that belong in the named sets: all of them if there are too many to write into each
+ * rule, and otherwise none.
+ */
 export function listedOf(places: readonly VipPlacement[]): readonly string[] {
   const addresses = new Set(places.map(({ address }) => address));
   return addresses.size > INLINE_MAX ? [...addresses] : [];
 }
 
 /**
- * Declares the named sets with these addresses, for use in a table's body. If a set exists, its
- * elements stay, and declaring one of them again costs little.
+ * Declares the named sets with these addresses, for use in a table's body. If a set already exists,
+ * it keeps its elements, and listing an element that it already has costs little.
  */
 export function declareSets(addresses: readonly string[]): string {
   return setsOf(addresses)
@@ -61,7 +65,10 @@ export function pairOf(address: string): string {
   return `${address} . ${address}`;
 }
 
-/** Matches the target of a neighbor message, 48 bytes into the packet. */
+/**
+ * An nftables match for NDP messages whose target is one of `addresses`. The target field is 48
+ * bytes into the packet.
+ */
 export function hasTarget(addresses: readonly string[]): string {
   const hexOf = (address: string): string =>
     `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;
