@@ -1,11 +1,14 @@
 /**
- * Writes the tables of the nftables fence. The *main* table is an ordinary one, which outlives the
- * agent. Without the eBPF fence there is also the *kept* table, which belongs to a helper process
- * and so survives `nft flush ruleset` (table-owner.ts). A frame must pass both. In each table,
- * *guard* chains drop the VIPs' frames unless a set holds the lease's element.
+ * Writes the tables of the nftables fence. In each table, *guard* chains drop the VIPs' frames
+ * unless a set holds an element that stands for the lease.
  *
- * The egress hook needs Linux 5.16. Without it, the rules cover only ingress and are used only in
- * addition to the eBPF fence, because they cannot stop a late gratuitous ARP.
+ * The *main* table is an ordinary one, which outlives the agent. If the host has no eBPF fence,
+ * there is also the *kept* table, which belongs to a helper process and so survives `nft flush
+ * ruleset` (table-owner.ts). A frame must then pass both tables.
+ *
+ * The egress hook needs Linux 5.16. Without it, the rules cover only incoming frames, and cannot
+ * stop this host from sending a gratuitous ARP after its lease has ended. Such rules are therefore
+ * used only in addition to the eBPF fence.
  */
 
 import { errorCode } from '../../base/errors.ts';
@@ -67,8 +70,9 @@ export class FenceTables {
   #isOwn = false;
 
   /**
-   * @param beside whether the eBPF fence guards too
-   * @param onCreated called when a table has been created in the background; it starts closed
+   * @param beside whether the eBPF fence also guards the VIPs
+   * @param onCreated called when a table has been created in the background. A new table has no
+   *   lease element, and so blocks the VIPs until the lease is renewed in it.
    */
   constructor(beside: boolean, onCreated: () => void) {
     this.#beside = beside;
@@ -84,16 +88,20 @@ export class FenceTables {
     return this.#tableOwner !== null;
   }
 
-  /** Whether the tables exist, and {@link verify} has found no damage. Lists no rules. */
+  /**
+   * Whether the tables exist, and the last call of {@link verify} found no damage. This is cheap,
+   * because it does not list the rules again.
+   */
   areIntact(): boolean {
     return (this.#tableOwner === null || this.#has(KEPT_TABLE)) && this.#hasMain();
   }
 
   /**
-   * Counts the main table's rules, to find out whether it is damaged. No write may be in progress.
+   * Counts the main table's rules, to find out whether it is damaged. Call it only while this class
+   * is not writing the table.
    *
-   * @param isOutdated whether missing rules have a harmless cause, such as a deleted interface,
-   *   which the next update deals with. The table then does not count as damaged.
+   * @param isOutdated returns whether missing rules have a harmless cause, such as a deleted
+   *   interface, which the next update deals with. The table then does not count as damaged.
    */
   verify(isOutdated: () => boolean): void {
     this.#check.verify();
@@ -118,13 +126,16 @@ export class FenceTables {
     return this.#tableOwner !== null && !setIsEmpty('netdev', SET, KEPT_TABLE);
   }
 
-  /** Closes the fence by a transaction, and blocks. */
+  /**
+   * Closes the fence with an nftables transaction instead of the usual datagram, and blocks the
+   * thread until that is done.
+   */
   closeSync(): void {
     if (this.#has(TABLE)) flushSet('netdev', SET);
     if (this.#tableOwner !== null) endTableOwners();
   }
 
-  /** Replaces both tables, and blocks. */
+  /** Replaces both tables, and blocks the thread until that is done. */
   installSync(layout: Layout): void {
     try {
       nftSync(this.#replacement(layout, this.#hooks));
@@ -150,16 +161,19 @@ export class FenceTables {
     this.#forgetTableOwner();
   }
 
-  /** Changes the guards, and keeps the lease's element. Fails if a table is missing. */
+  /**
+   * Changes the guard chains to match `layout`. The lease's element stays, so an open fence stays
+   * open. Fails if a table is missing.
+   */
   async update(layout: Layout, signal: AbortSignal): Promise<void> {
     await this.#changeMain(layout, signal);
     await this.#changeKept(layout, signal);
   }
 
   /**
-   * Like {@link update}, for tables in any state. A missing or damaged table is created and given
-   * the current lease before it gets its guards, so that they never drop a frame while the lease is
-   * valid.
+   * Like {@link update}, but also works if a table is missing or damaged. Such a table is first
+   * created without guard chains and given the current lease. The guards are added only then, so
+   * that they never drop a frame while the lease is valid.
    */
   async build(layout: Layout, signal: AbortSignal): Promise<void> {
     try {
@@ -227,9 +241,9 @@ export class FenceTables {
   }
 
   /**
-   * A firewall reload has loaded a saved copy of the main table. This replaces everything in that
-   * copy except the lease's element, in one transaction. The fence therefore neither opens nor
-   * closes, and the holder keeps its VIPs.
+   * Repairs the main table after a firewall reload has replaced it with a copy that was saved
+   * earlier. One transaction replaces everything in that copy except the lease's element. The fence
+   * therefore neither opens nor closes, and the holder keeps its VIPs.
    */
   async #overwriteCopy(layout: Layout, signal: AbortSignal): Promise<void> {
     try {
@@ -251,7 +265,8 @@ export class FenceTables {
     const sets = [...listSets(this.#netfilter, 'netdev', TABLE)];
     const commands = [
       `flush table ${table}\n`,
-      // A guard's interface may have changed since the copy was saved.
+      // Delete the guard chains instead of flushing them. A chain is bound to its interface, and
+      // the interfaces may have changed since the copy was saved.
       ...chains.filter(isGuardChain).map((chain) => `delete chain ${table} ${chain}\n`),
       ...sets.filter(isAddressSet).map((set) => `flush set ${table} ${set}\n`),
     ];
@@ -277,8 +292,8 @@ export class FenceTables {
 
   #change(layout: Layout): string {
     const { vips, macs } = layout.relayed;
-    // nft 0.9.8 finds only the sets that the same script declares, so they are declared again. That
-    // keeps their elements.
+    // nft 0.9.8 finds only the sets that the same script declares, so the existing sets are
+    // declared again. Declaring a set again does not remove its elements.
     const sets = LEASE_SET + membersSet(vips);
     const body = sets + guardChains(layout.places, vips, this.#hooks, PRIORITY);
     const commands = this.#main.change(layout, this.#hooks);
@@ -301,9 +316,9 @@ export class FenceTables {
 
   #confirmMain(layout: Layout): void {
     this.#main.confirm(layout);
-    // Only missing rules count as damage, because this host can lose its VIPs during a repair.
-    // Extra rules, such as a trace rule or those of a ruleset that was loaded twice, must not cause
-    // that.
+    // Only missing rules count as damage. Damage starts a repair, during which this host can lose
+    // its VIPs. Extra rules, such as an operator's trace rule or those of a ruleset that was loaded
+    // twice, are not worth that risk.
     this.#check.expectAtLeast(this.#ruleCount);
   }
 
@@ -319,7 +334,7 @@ export class FenceTables {
     return this.#beside && !this.ingressOnly && errorCode(error) === 'nft-failed';
   }
 
-  /** A damaged table counts as missing. */
+  /** Whether the main table exists and has not been found damaged. */
   #hasMain(): boolean {
     return !this.#check.isDamaged && this.#has(TABLE);
   }

@@ -1,14 +1,16 @@
 /**
  * The nftables fence: frames to or from a VIP pass only while a set contains an element with a
- * timeout. The agent renews the element by sending a datagram to a loopback address. Renewing by
- * transaction would keep `iptables-save` and `nft list` from finishing on a large ruleset.
+ * timeout. The agent renews the element by sending a datagram to a loopback address. It does not
+ * use transactions for that, because `iptables-save` and `nft list` start again after each one, and
+ * would never finish on a large ruleset.
  *
- * Only an agent that starts or stops waits for nft. Every other installation, change, repair and
- * removal runs in the background. Such a change is *urgent*, and starts at once at high priority,
- * if a VIP is on this host without a fence until it ends. The holder avoids that by releasing its
- * own addresses first.
+ * The agent waits for nft only while it starts or stops. At all other times, the tables are
+ * installed, changed, repaired and removed in the background. If a VIP is on this host and has no
+ * fence until such a change is complete, the change is *urgent*: it starts at once, at high
+ * priority. The holder avoids that situation by releasing its own addresses first.
  *
- * The timeout is relative: a pause between reading the clock and sending extends the lease.
+ * The timeout counts from the datagram's arrival. So if the agent is paused between reading the
+ * clock and sending, the fence stays open longer by that pause.
  *
  * This fence may run alone, or beside the eBPF fence, which the comments call "the other fence".
  */
@@ -62,25 +64,33 @@ export class NftFence implements HostFence {
    */
   #armed: Layout | null = null;
   /**
-   * For each VIP, one key per interface on which it is fenced (see {@link keyOf}). {@link
-   * BackgroundUpdates} tracks these keys as its addresses.
+   * For each VIP, one key for each interface on which it is fenced (see {@link keyOf}). These keys
+   * are passed to {@link BackgroundUpdates} in place of plain addresses, so that it tracks each
+   * interface separately.
    */
   #placeKeys: ReadonlyMap<string, readonly string[]> = new Map();
   #mayWait = (): boolean => true;
   #mayBlock = true;
   /**
-   * Whether the eBPF fences that an earlier agent may have left are dealt with (see `#takeOver`).
+   * Whether there is no more need to remove eBPF fences that an earlier agent may have left.
+   * `#takeOver` removes them.
    */
   #swept: boolean;
   #relayed: Relayed = { vips: new Set(), macs: new Set() };
   #build: Build | null = null;
-  /** Why the last change failed, until one succeeds. A VIP may be without its rules meanwhile. */
+  /**
+   * The error of the last change to the tables, or null once a change has succeeded. While it is
+   * set, a VIP may be without its rules.
+   */
   #failure: { readonly error: unknown } | null = null;
   /** The time until which the fence is open; null while it is closed. */
   #deadline: Millis | null = null;
   #isSuspended = false;
 
-  /** @param beside whether the agent has another fence, which does the host-wide setup */
+  /**
+   * @param beside whether the agent also uses the eBPF fence. That fence then does the setup that a
+   *   host needs only once, such as installing the ARP rule (arp-rule.ts).
+   */
   constructor({ beside = false }: { readonly beside?: boolean } = {}) {
     this.#weakHost = beside ? null : new WeakHostRule();
     this.#swept = beside;
@@ -109,10 +119,12 @@ export class NftFence implements HostFence {
 
   /**
    * Makes the tables guard these VIPs. Returns whether this call has begun to create or repair the
-   * tables, which start closed. If an earlier change has failed in the background, each call tries
-   * again, and throws until a try has succeeded.
+   * tables. New tables block the VIPs until the fence is opened again.
    *
-   * @param mayWait whether the VIPs are safe without this fence for a moment
+   * If an earlier change has failed in the background, each call starts another attempt and throws,
+   * until an attempt has succeeded.
+   *
+   * @param mayWait returns whether the VIPs can safely do without this fence for a moment
    */
   arm(
     vips: readonly VipPlacement[],
@@ -134,9 +146,9 @@ export class NftFence implements HostFence {
       if (before?.places.length !== 0 || (this.hasFailed() && this.#updates.isIdle)) this.#remove();
     } else if (this.#mayBlock && (isExposed || this.#build !== null)) this.#install(layout);
     else {
-      // The new rules let more relayed VIPs pass. Abort an update that still has the old rules,
-      // because it could otherwise commit after the relay has passed its self-test, and block its
-      // traffic.
+      // The new rules let traffic for more VIPs of the `relay` data path pass. Abort any update
+      // that still has the old rules. Otherwise it could commit after the relay has passed its
+      // self-test and started to carry clients, and would block their traffic.
       if (before !== null && relaysMore(layout, before)) this.#updates.abortRunning();
       this.#request(layout, builds || isChanged, isExposed);
     }
@@ -176,8 +188,8 @@ export class NftFence implements HostFence {
 
   lags(address: string): boolean {
     const keys = this.#placeKeys.get(address);
-    // While this fence was suspended, the eBPF fence guarded the VIP alone. So claiming the VIP
-    // need not wait for this attempt to bring the tables back.
+    // The tables are being rebuilt after suspend(). The eBPF fence has guarded the VIP alone since
+    // then and still does, so the VIP can be claimed without waiting for the tables.
     if (keys !== undefined && this.#build?.kind === 'resumed') return false;
     if ((keys ?? [address]).some((key) => this.#updates.lags(key))) return true;
     return this.#weakHost?.lags(address) === true;
@@ -237,7 +249,8 @@ export class NftFence implements HostFence {
 
   /**
    * Begins a repair if another program has removed or flushed a table during an update, and returns
-   * whether it did. No later call of {@link arm} would follow from that damage.
+   * whether it began one. The repair must begin here, because nothing would call {@link arm} again
+   * for that damage.
    */
   #repairIfBroken(layout: Layout): boolean {
     this.#verifyTables(layout);
@@ -329,7 +342,10 @@ export class NftFence implements HostFence {
     }
   }
 
-  /** Whether a renewal has arrived and has not run out. */
+  /**
+   * Whether the kernel's set holds the lease's element, which means that a renewal has arrived and
+   * has not yet expired.
+   */
   isOpen(): boolean {
     return !setIsEmpty('netdev', SET);
   }
@@ -355,7 +371,8 @@ export class NftFence implements HostFence {
   shut(): void {
     this.#deadline = null;
     if (this.#beside) {
-      // The eBPF fence is already closed, so it does not matter when this datagram arrives.
+      // The eBPF fence is already closed and blocks the VIPs, so there is no need to check that
+      // this datagram has closed the nftables fence too.
       this.#renewals.shut();
       return;
     }
@@ -377,15 +394,17 @@ export class NftFence implements HostFence {
 
   hasSavedCopy(): boolean {
     if (this.#guards) return this.#tables.isSavedCopy();
-    // Before the first call of arm(), the table is the previous agent's, and has to stay.
+    // Before the first call of arm(), an existing table is not taken for a saved copy. The previous
+    // agent has left it, and it must stay to go on fencing that agent's VIPs.
     return (this.#armed !== null || this.#isSuspended) && this.#tables.anyExists();
   }
 
   /**
    * A firewall reload may load a copy of our table that was saved earlier, with the VIPs and
-   * members of that day. This updates or removes the copy. The copy is not treated as damage,
-   * because this host can lose its VIPs during a repair. Meanwhile the eBPF fence or the kept table
-   * (table-owner.ts) guards the VIPs.
+   * members of that time. This method updates or removes the copy. It does not treat the copy as
+   * damage, because that would start a repair, during which this host can lose its VIPs. Until the
+   * copy is updated, the VIPs are guarded by the eBPF fence or by our second table, which a reload
+   * cannot touch (table-owner.ts).
    */
   #replaceSavedCopy(): void {
     if (!this.hasSavedCopy()) return;
@@ -393,8 +412,9 @@ export class NftFence implements HostFence {
       this.#updates.request(this.#removal(() => undefined));
       return;
     }
-    // A copy that was saved on a holder includes the lease's element, and so starts open. maySend()
-    // sends the datagram that closes it.
+    // A copy that was saved on a holder includes the lease's element, so loading it opens the
+    // fence. If the fence should be closed, close it again. maySend() is called for its side
+    // effect, which is to send the closing datagram.
     if (this.#deadline === null) this.maySend();
     if (this.intact()) this.#request(this.#armed, true, false);
   }
@@ -413,8 +433,8 @@ export class NftFence implements HostFence {
   }
 
   /**
-   * Leaves the VIPs to the eBPF fence alone. The table is removed urgently, because without
-   * renewals it would soon block the VIPs.
+   * Stops using this fence, so that only the eBPF fence guards the VIPs. The table is removed
+   * urgently, because it gets no more renewals and would soon block the VIPs.
    */
   suspend(): void {
     const isHolder = this.#deadline !== null;
@@ -430,7 +450,8 @@ export class NftFence implements HostFence {
   }
 
   disarm(): void {
-    // An aborted build may still create a table.
+    // If a table was being built in the background, the aborted nft may still create it. In that
+    // case, queue a removal to run afterwards.
     this.#updates.reset(this.#build === null ? null : this.#removal(() => undefined));
     this.#forget();
     this.allowBlocking(true);

@@ -40,12 +40,16 @@ import { changes, isSmall, recreation, replacement } from './transactions.ts';
 import { transitTest } from './transit.ts';
 
 /**
- * Why this host cannot do NAT, or null; undefined until first checked. Shared by all tables,
- * because the check blocks on a child process, and the agent may hold a lease.
+ * Caches why this host cannot do NAT. It is null if the host can, and undefined before the first
+ * check.
+ *
+ * The check blocks the thread while it waits for a child process. That delays the renewal of the
+ * lease, and could cost this host its VIPs. So the check runs only once in a process, and the
+ * forwarders of all tables share its result.
  */
 let absence: string | null | undefined;
 
-/** A forwarder for the network namespace in which it is made. */
+/** Creates a forwarder that works in the caller's network namespace. */
 export function createNftForwarder(slots: SlotsOf, log: Logger = silentLogger): Forwarder {
   return new NftForwarder(slots, log);
 }
@@ -62,7 +66,10 @@ interface Listed {
 
 export class NftForwarder implements Forwarder {
   readonly kind = 'nftables';
-  /** Called after each transaction: a large change takes many. */
+  /**
+   * Called after each nftables transaction, to show that a large change, which takes many
+   * transactions, is still making progress.
+   */
   onProgress = (): void => undefined;
   readonly #slots: SlotsOf;
   readonly #log: Logger;
@@ -71,8 +78,8 @@ export class NftForwarder implements Forwarder {
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
   readonly #conntrack = new Conntrack();
   /**
-   * Spare netfilter sockets. They are reused, because closing one waits for any nftables
-   * transaction in progress.
+   * Netfilter sockets that are not in use at the moment. They are kept for reuse, because closing
+   * one blocks the thread until any nftables transaction in progress has ended.
    */
   readonly #idleSockets: NetlinkSocket[] = [];
   #plans: readonly ForwardPlan[] = [];
@@ -81,7 +88,10 @@ export class NftForwarder implements Forwarder {
   readonly #check: TableCheck;
   /** Serializes transactions in call order. */
   readonly #inTurn = serial();
-  /** The result of the last conntrack dump; null if a change here may have made it outdated. */
+  /**
+   * The result of the last conntrack dump. Null if this forwarder has since changed something that
+   * may have made it outdated.
+   */
   #listed: Listed | null = null;
   /**
    * This host's addresses, cached until the next tick. A whole batch of VIPs is handled within one
@@ -114,15 +124,16 @@ export class NftForwarder implements Forwarder {
       const fits = answers.address === backend.address && answers.port === backend.port;
       return fits && to.port === port && state === 'open';
     });
-    // nudge() resets idle clients by sending them a segment from the VIP, and only the holder may
-    // send that to other hosts. The relay's table is an exception: its connections to remote
-    // backends come from this host's own processes and pods, which would otherwise wait forever for
-    // a reply.
+    // An idle client would not notice that its connection has ended, so nudge() gets it reset by
+    // sending it a segment from the VIP. Only the holder may send such a segment to other hosts.
+    // Any member may send it to clients on its own host, however. That case arises in the table of
+    // the `relay` data path, where all connections to a remote backend come from this host's own
+    // processes and pods.
     const areLocal = this.#table !== forwardTable && !this.#isHere(backend.address);
     if (protocol === 'tcp' && (areLocal || this.#isHere(address))) {
       nudge(ended);
-      // conntrack records the nudge as a connection to the client. While that entry exists, new
-      // connections from the same port would skip NAT and be refused.
+      // conntrack has recorded each nudge as a new connection to the client. Delete those entries.
+      // While one exists, a new connection from the same client port would skip NAT and be refused.
       this.#conntrack.forget(ended);
     }
     return ended.length;
@@ -134,17 +145,19 @@ export class NftForwarder implements Forwarder {
     limit: IdleLimit,
   ): Promise<number> {
     this.#listed = null;
-    // In the relay's table, deleting a connection's entry may not end it, because another member
-    // may still serve it. So its remote ends are not reset from here.
+    // Connections between other hosts are reset by a segment from the VIP (a nudge), which only the
+    // holder may send. That is never done for the table of the `relay` data path. There, another
+    // member may still serve a connection after this host has deleted its conntrack entry.
     const mayNudge = this.#table === forwardTable && this.#isHere(frontend.address);
     return endIdle(this.#conntrack, { frontend, backend, limit, mayNudge });
   }
 
   async release(address: string, relayed: ReadonlySet<number> = new Set()): Promise<number> {
-    // Deletes the VIP's conntrack entries, whichever frontend or process they belong to. That
-    // includes the entries of the `proxy` data path: its sockets are reset only after the address
-    // is gone, so their entries would last for days. It also includes entries that a backend has
-    // reset, which a client that still sends here would reopen.
+    // The VIP has left this host, so delete its conntrack entries, whichever frontend or process
+    // they belong to. That includes two kinds that might seem to need no deletion. The `proxy` data
+    // path resets its sockets only after the address is gone, so its entries would last for days.
+    // And an entry that a backend has reset would be reopened by a client that still sends to this
+    // host.
     const ended: Connection[] = [];
     const isTransit = transitTest(this.#route);
     for (const protocol of ['tcp', 'udp'] as const) {
@@ -152,9 +165,10 @@ export class NftForwarder implements Forwarder {
         const { to, answers } = connection;
         if (!mayPass(connection)) return false;
         if (protocol !== 'tcp' || !relayed.has(to.port)) return true;
-        // On a relayed port, only untranslated entries and those that pass through this host are
-        // deleted. Another data path has left them, and they would keep a relayed connection with
-        // the same client port from reaching the local backend.
+        // On a port that uses the `relay` data path, the relay's connections must survive. So only
+        // two kinds of entries are deleted: those without NAT, and those whose client and backend
+        // are both on other hosts. Another data path has left these behind. They would keep a
+        // relayed connection with the same client port from reaching the local backend.
         return isSame(to, answers) || isTransit(connection);
       };
       ended.push(...(await this.#conntrack.end(address, protocol, ends)));
@@ -204,10 +218,10 @@ export class NftForwarder implements Forwarder {
   }
 
   /**
-   * Counts the open connections, and reuses the last count if it can, because a conntrack dump
-   * takes 10 ms even if the table is nearly empty. If the backends' counters are unchanged, no
-   * connection has opened since the last dump. Some may have closed, so a count above zero is
-   * reused only for `mayLagMs`.
+   * Counts the open connections. A conntrack dump takes 10 ms even if the table is nearly empty, so
+   * the last count is reused where possible. If the backends' counters are unchanged, no connection
+   * has opened since the last dump, and a count of zero is still right. A count above zero may have
+   * fallen, so it is reused only for `mayLagMs`.
    */
   async #openAfter(
     counters: string,
@@ -228,7 +242,7 @@ export class NftForwarder implements Forwarder {
   async #open(plans: readonly ForwardPlan[]): Promise<ReadonlyMap<string, number>> {
     const open = new Map<string, number>();
     const targets = new Map(plans.map((plan) => [`${plan.address} ${plan.protocol}`, plan]));
-    // Requested together, so that they can share a dump.
+    // All VIPs are requested at the same time, so that one conntrack dump can serve them all.
     await Promise.all(
       [...targets.values()].map(({ address, protocol }) =>
         this.#conntrack.to(address, protocol, ({ to, answers, state }) => {
@@ -273,7 +287,8 @@ export class NftForwarder implements Forwarder {
     }
     const isIntact = this.#check.verify();
     if (isIntact && plans === this.#plans) return;
-    // Without a table there is nothing to do, and no need for the binary either.
+    // If there are no plans and no table to remove, nft is not run, so this also works on a host
+    // without nft.
     const isEmpty = plans.length === 0 && !hasTable(this.#netfilter, 'inet', this.#table.name);
     const rules = this.#table.rulesOf(plans, this.#rules, this.#slots);
     const scripts = isIntact ? changes(this.#rules, rules, this.#table) : null;
@@ -314,15 +329,17 @@ export class NftForwarder implements Forwarder {
 
   #confirm(): void {
     const rules = this.#check.expectCurrent();
-    // Subtracting the plans' rules from the count leaves those of the table's fixed chains. If none
-    // are left, another program flushed the table between two of our transactions.
+    // Subtract the rules that belong to the plans from the number of rules in the kernel's table.
+    // The rest are the fixed rules that every such table has. If there are none, another program
+    // has flushed the table between two of our transactions.
     const { chains, dispatchers } = this.#rules;
     const planned = [...chains.values()]
       .map((chain) => chain.rules)
       .concat([...dispatchers.values()]);
     const fixed = rules - planned.flat().length;
-    // If the fixed rules are there twice, a saved ruleset was loaded just after the update. Forget
-    // the count, so that the next check does not take the doubled rules for ours.
+    // If the fixed rules are there twice, a saved ruleset was loaded on top of ours just after the
+    // update. Forget the number of rules just counted. Otherwise the next check would expect that
+    // number, and find the table intact.
     if (fixed >= 2 * rulesIn(this.#table.frame)) this.#check.forget();
     if (fixed <= 0) {
       this.#check.forget();
@@ -351,9 +368,10 @@ export class NftForwarder implements Forwarder {
 }
 
 /**
- * Whether a connection's entry may be deleted when its VIP leaves this host. An entry that is only
- * masqueraded must stay, because it belongs to a local pod's connection to the VIP's new holder.
- * Untranslated entries can always be deleted, because their next packet recreates them.
+ * Whether a connection's conntrack entry may be deleted when its VIP leaves this host. An entry
+ * with DNAT may be, and so may an entry without any NAT, which the next packet recreates. An entry
+ * with only source NAT must stay, because it belongs to a local pod's connection to the VIP's new
+ * holder. Entries of closed connections are left to expire.
  */
 function mayPass({ client, to, answers, returnsTo, state }: Connection): boolean {
   const isTranslated = !isSame(to, answers);
@@ -371,11 +389,15 @@ function keyOf(
   return `${address} ${protocol} ${port} ${backend.address} ${backend.port}`;
 }
 
-/** A dry run checks that the kernel supports every feature of the rules, and installs nothing. */
+/**
+ * Returns why the kernel cannot do the NAT that our rules need, or null. It finds out by a dry run
+ * of nft, which installs nothing.
+ */
 function whyNot(): string | null {
   const script = recreation(NO_RULES, forwardTable).join('');
   const { error, status, signal, stderr } = spawnSync('nft', ['-c', script], { encoding: 'utf8' });
-  // A missing or crashing nft can be repaired while the agent runs, and nft-monitor.ts tracks it.
+  // A missing or crashing nft is not reported here. This result is cached, but nft can be repaired
+  // while the agent runs, so nft-monitor.ts tracks that fault instead.
   if (error !== undefined || signal !== null) return null;
   const [reason = ''] = stderr.trim().split('\n');
   return status === 0 ? null : `nftables NAT is unavailable: ${reason}`;

@@ -1,11 +1,13 @@
 /**
- * The content of a forwarding table for a set of plans, each of which lists the backends of one
- * frontend. transactions.ts installs it. Pure.
+ * Computes the content of an nftables forwarding table from a set of *plans*, each of which lists
+ * the backends of one frontend. transactions.ts installs that content. Pure.
  *
- * Each frontend has a chain (dispatch.ts), so changing its backends changes one chain. DNAT runs
- * before that of other software (the first translation wins), only if the VIP is local, and only
- * for packets that open a connection. Packets of unknown connections reach the local stack, which
- * resets them. The backends' counters are named, so that they survive rule changes.
+ * Each frontend has its own chain (dispatch.ts), so changing its backends changes only that chain.
+ * Our DNAT runs before that of other software, because only a connection's first translation takes
+ * effect. It applies only while the VIP is on this host, and only to packets that open a
+ * connection. Any other packet of an unknown connection reaches the host's own TCP stack, which
+ * resets the connection. The backends' counters are named objects, so that they keep their counts
+ * when rules change.
  */
 import { ipFamily } from '../../base/ip.ts';
 import type { slotsOf } from '../../lb/kernel/slots.ts';
@@ -34,9 +36,15 @@ export const FORWARD_TABLE = `${TABLE}_forward`;
 export const NAT_PRIORITY = -111;
 /** Likewise, our masquerading runs before that of other software at `srcnat` (100). */
 const SOURCE_PRIORITY = 99;
-/** Our filter chain runs before the host's own firewall (0), and applies whatever that accepts. */
+/**
+ * Our filter chain runs before the host's own firewall, which has priority 0. A packet that our
+ * chain drops stays dropped, even if that firewall would accept it.
+ */
 const FILTER_PRIORITY = -10;
-/** The seed is the same on every host, so that clients keep their backend when the VIP moves. */
+/**
+ * The seed for hashing clients to backends. It is the same on every host, so that clients keep
+ * their backend when the VIP moves.
+ */
 const HASH_SEED = '0x686f6c64';
 
 export const OPENS = 'tcp flags & (fin|syn|rst|ack) == syn';
@@ -54,7 +62,10 @@ export interface ForwardRules {
    * connections must still be masqueraded.
    */
   readonly sets: ReadonlyMap<string, ReadonlySet<string>>;
-  /** The rules of each dispatcher of the table. */
+  /**
+   * The rules of each *dispatcher*, a chain that sends a packet on to the chain of its frontend
+   * (dispatch.ts).
+   */
   readonly dispatchers: ReadonlyMap<string, readonly string[]>;
 }
 
@@ -74,13 +85,16 @@ export type SlotsOf = typeof slotsOf;
 
 export interface ChainRules {
   /**
-   * The scheduler and the backends, as a string for comparison. It leaves out `turn`, which decides
-   * at which backend the rotation starts.
+   * The scheduler and the backends as one string, which is compared to find out whether the chain
+   * must change. It leaves out `turn`, which only decides at which backend the rotation starts.
    */
   readonly meaning: string;
   readonly turn: number;
   readonly rules: readonly string[];
-  /** The elements of the chain's set ({@link slotSetOf}), if its rules use one. */
+  /**
+   * The slot numbers that the chain's rules look up in its set ({@link slotSetOf}). Absent if the
+   * rules use no set.
+   */
   readonly slots?: readonly string[];
 }
 
@@ -91,7 +105,12 @@ export const NO_RULES: ForwardRules = {
   dispatchers: new Map(),
 };
 
-/** @param before the installed rules; an unchanged frontend keeps its rotation position */
+/**
+ * Computes the table's content for these plans.
+ *
+ * @param before the installed rules. A frontend that has not changed keeps its position in the
+ *   rotation over its backends.
+ */
 export function forwardRules(
   plans: readonly ForwardPlan[],
   before: ForwardRules,
@@ -133,7 +152,8 @@ export function forwardRules(
       put(`backends${family}`, `${address} . ${plan.protocol} . ${port}`);
     }
   }
-  // A connection that was sent to a backend just before its removal must still be masqueraded.
+  // Keep removed backends in the sets that select what is masqueraded. A connection that was sent
+  // to a backend just before its removal must still be masqueraded.
   for (const [name, elements] of sets) {
     if (!name.startsWith('backends')) continue;
     for (const element of before.sets.get(name) ?? []) elements.add(element);
@@ -161,7 +181,10 @@ export function counterOf(
   return `${chainOf(plan)}_${worded(address)}_${port}`;
 }
 
-/** The name of the counter of the refusals that a frontend has retried. */
+/**
+ * The name of the counter of a frontend's connections that a backend has refused, and that were
+ * left to try another backend (retry-rules.ts).
+ */
 export function retryCounterOf(plan: Frontend): string {
   return `${chainOf(plan)}_retried`;
 }
@@ -176,14 +199,17 @@ function meaningOf({ scheduler, backends }: ForwardPlan): string {
 }
 
 /**
- * One rule for each backend, which matches that backend's slots. A map from slots to backends would
- * crash other versions of nft (see sets.ts).
+ * Builds a frontend's DNAT rules. Each new connection gets a *slot* number, and each backend has
+ * one rule, which matches that backend's slots. A single map from slots to backends is not used,
+ * because it would crash other versions of nft (see sets.ts).
  *
- * Each `numgen` counts only the connections that reach its rule, so it numbers the slots that the
- * earlier rules have left. The last rule takes the rest. That includes a packet that is in the
- * chain while it is replaced, and may see the old rules with an empty set.
+ * nft's counter `numgen` counts only the connections that reach its rule. So each rule numbers only
+ * the slots that the earlier rules have not taken. The last rule has no condition, and takes all
+ * remaining connections. It thereby also catches a packet that passes the chain while the chain is
+ * being replaced, and that may see the old rules with an empty set.
  *
- * The rules share one set, each at its own offset: the kernel is slow with thousands of sets.
+ * The rules keep their slots in one shared set, each rule at its own offset, because the kernel is
+ * slow with thousands of sets.
  */
 function translation(
   plan: ForwardPlan,
@@ -241,10 +267,12 @@ function declareSets(family: 4 | 6): string {
 }
 
 /**
- * Masquerades all our connections that leave this host. Replies must return through it even if the
- * backend has a shorter path to the client, or is on the client's host. Connections to a local
- * backend keep their source address. The source port is kept if it is free: a random one would
- * sometimes hit a TIME-WAIT socket on the backend, and wait a second for the SYN retransmission.
+ * Masquerades every connection that we forward to another host. The replies must return through
+ * this host to be translated back, even if the backend has a shorter path to the client, or is on
+ * the client's host. Connections to a backend on this host keep their source address.
+ *
+ * Masquerading keeps the client's source port if that is free. A random port would sometimes match
+ * a socket in TIME-WAIT on the backend, and the client would wait a second to retransmit its SYN.
  */
 export const SENDING = `  chain sending {
     type nat hook postrouting priority ${SOURCE_PRIORITY}; policy accept;

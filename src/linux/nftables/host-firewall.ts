@@ -1,11 +1,12 @@
 /**
- * Inspects the host firewall for rules that the self-test's packets do not hit: `input` rules that
- * drop some clients, which DNAT would bypass, and `forward` rules that apply to one interface only.
+ * Inspects the host firewall for rules that matter to real clients, but that the self-test cannot
+ * find because its packets do not match them. These are `input` rules that drop some clients, which
+ * DNAT would let past, and `forward` rules that apply to one interface only.
  *
  * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a SYN of which
  * everything but the source is known. If the outcome is uncertain, a rule that tests the source is
  * assumed to drop some client. Rules for pods' interfaces are ignored, because a CNI enforces the
- * same policy on forwarded packets, so DNAT bypasses nothing there.
+ * same policy on forwarded packets, so that DNAT lets nothing past it.
  */
 
 import { ipFamily, parseIp } from '../../base/ip.ts';
@@ -64,7 +65,10 @@ interface ChainDrop extends Drop {
   readonly chain: string;
 }
 
-/** Other programs' rules in this network namespace. nftables results are cached per ruleset. */
+/**
+ * Answers questions about other programs' firewall rules in this network namespace. Results from
+ * nftables are cached until the ruleset changes.
+ */
 export class Firewall {
   readonly #socket: NetlinkSocket;
   readonly #clientLinks: () => readonly ClientLink[];
@@ -85,7 +89,10 @@ export class Firewall {
     return drops.find(({ clients }) => clients === 'some')?.chain ?? null;
   }
 
-  /** The input chain with a rule that drops packets for `vip` but not for `translated`, or null. */
+  /**
+   * Finds an input chain that DNAT would bypass: one with a rule that drops packets addressed to
+   * `vip`, but not packets addressed to `translated`. Returns null if there is none.
+   */
   async chainBypassed(vip: Endpoint, translated: Endpoint): Promise<string | null> {
     const before = await this.#find('input', vip.address, { port: vip.port });
     if (before.length === 0) return null;
@@ -187,7 +194,10 @@ function nameOf({ family, table, name }: Chain): string {
   return `${known?.[0] ?? 'ip6'} ${table} ${name}`;
 }
 
-/** Null for a regular chain, and for a base chain that does not filter. */
+/**
+ * Decodes a chain that is attached to a hook and filters packets. Returns null for any other chain,
+ * such as one that is only jumped to.
+ */
 function baseChain(payload: Buffer): BaseChain | null {
   const attributes = decodeAttributes(payload.subarray(4));
   const text = (type: number): string => fromCString(attributes.get(type) ?? Buffer.alloc(0));
@@ -237,7 +247,8 @@ async function listRules(
       if (expressions !== undefined) rules.push(Buffer.from(expressions));
     });
   } catch (error) {
-    // The chain was just deleted, which triggers another inspection.
+    // Another program has just deleted the chain. That can be ignored, because the deletion causes
+    // the firewall to be inspected again.
     if (!(error instanceof KernelError && error.errno === Errno.ENOENT)) throw error;
   }
   return rules;

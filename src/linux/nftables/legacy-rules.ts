@@ -34,8 +34,10 @@ const CHAIN_NAME_BYTES = 32;
 const LOOPBACK_NETWORK = 127;
 
 /**
- * The outcomes of the rules from `offset` on; a jump names its chain by offset. A user-defined
- * chain ends with an unconditional return. The policy is omitted, as it is for nftables.
+ * Yields the outcome of each rule of the chain that begins at byte `offset` of the table. In
+ * iptables-legacy, a jump names its target chain by such an offset, and a user-defined chain ends
+ * with an unconditional return. A built-in chain's default policy is not evaluated, just as it is
+ * not for nftables chains.
  */
 export function* legacyOutcomes(
   { entries, policy }: LegacyChain,
@@ -73,7 +75,8 @@ function headerMatches(entry: Buffer, { family, to, links, arrivals }: Packet): 
     typeof match === 'boolean' && (entry.readUInt8(layout.inversions) & flag) !== 0
       ? !match
       : match;
-  // Addresses and interfaces alike are stored as two values followed by their two masks.
+  // A rule stores its source and destination addresses first, and then their two masks. Its input
+  // and output interfaces are stored in the same way.
   const pattern = (at: number, bytes: number): Pattern => ({
     value: entry.subarray(at, at + bytes),
     mask: entry.subarray(at + 2 * bytes, at + 3 * bytes),
@@ -108,7 +111,12 @@ function matchSource({ value, mask }: Pattern): Match {
   return value[0] === LOOPBACK_NETWORK ? false : 'source';
 }
 
-/** @param link the interface's name, or all on which clients may arrive */
+/**
+ * Evaluates a rule's interface pattern.
+ *
+ * @param link the name of the packet's interface if that is known, and otherwise all interfaces on
+ *   which clients may arrive
+ */
 function matchLink(link: string | Packet['arrivals'], pattern: Pattern): Match {
   if (typeof link === 'string') return fits(Buffer.from(link, 'latin1'), pattern);
   if (pattern.mask[0] === 0) return true;

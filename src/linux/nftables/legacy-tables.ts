@@ -89,7 +89,8 @@ function readChain(fd: number, level: number, table: string, hook: number): Lega
     const reply = Buffer.alloc(IPT_GET_ENTRIES.entries + size);
     reply.writeUInt32LE(size, IPT_GET_ENTRIES.size);
     const result = get(IPT_SO_GET_ENTRIES, reply);
-    // The table was replaced between the two calls.
+    // EAGAIN means that another program replaced the table after its size was read and before its
+    // rules were. Start again.
     if (result < 0 && lastErrno() === Errno.EAGAIN && attempt < READ_ATTEMPTS) continue;
     check(result, what);
     return {

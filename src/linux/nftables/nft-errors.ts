@@ -9,7 +9,10 @@ export interface NftOutcome {
   readonly stderr: string | null;
 }
 
-/** Whether the program itself has failed, as opposed to a script or the kernel. */
+/**
+ * Whether the nft program itself is missing or has crashed, as opposed to nft or the kernel having
+ * rejected a script.
+ */
 export function isNftFault(error: unknown): error is OperatingError {
   return errorCode(error) === 'nft-crashed' || errorCode(error) === 'nft-missing';
 }
@@ -23,7 +26,7 @@ export function nftMissing(cause: Error | undefined): OperatingError {
   });
 }
 
-/** @param program with its version, if that is known */
+/** @param program the program's name for the message, with its version if that is known */
 export function nftCrashed(signal: string, program = 'nft'): OperatingError {
   return new OperatingError({
     code: 'nft-crashed',

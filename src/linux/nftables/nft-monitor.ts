@@ -1,8 +1,8 @@
 /**
  * Finds out whether the `nft` program works on this host. It can stop working at any time, because
- * another program's newer nft may add a set that ours crashes on (sets.ts). nft counts as broken
- * only if a fixed dry run fails. If it crashes on just one of our scripts, it is still used for our
- * other tables.
+ * another program that brings a newer nft may add a set that makes the host's nft crash (sets.ts).
+ * nft counts as broken only if a dry run of a fixed test script fails. A crash on one of our real
+ * scripts is not enough, because nft may still work for our other tables.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -78,8 +78,8 @@ export class NftMonitor implements FaultMonitor {
   }
 
   /**
-   * Call this every few seconds. It repeats the dry run at most every 30 s, and while nft works,
-   * only if the ruleset has changed.
+   * Call this every few seconds. It repeats the dry run at most every 30 s. While nft works, it
+   * does so only if the ruleset has also changed since the last check.
    */
   poll(): void {
     if (this.#state !== 'idle' || this.#deps.clock.now() < this.#checkedAt + CHECK_MS) return;
@@ -117,7 +117,10 @@ export class NftMonitor implements FaultMonitor {
   }
 }
 
-/** The ruleset's generation; null on a kernel without nftables. */
+/**
+ * The ruleset's generation number, which changes with every nftables transaction. Null on a kernel
+ * without nftables.
+ */
 export function currentRuleset(): number | null {
   try {
     return rulesetNumber(querySocket());

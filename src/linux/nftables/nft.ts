@@ -116,7 +116,7 @@ type Script = string | (() => string);
 
 interface RunOptions {
   readonly timeoutMs: number;
-  /** Ends nft. Its transaction may take effect all the same. */
+  /** Aborting this signal kills nft. Its transaction may take effect all the same. */
   readonly signal?: AbortSignal;
   readonly isUrgent?: boolean;
   readonly isDryRun?: boolean;
@@ -135,7 +135,10 @@ export function nftPatiently(script: Script, signal: AbortSignal): Promise<void>
   return inOwnTurn(() => run(script, { timeoutMs: PATIENT_TIMEOUT_MS, signal }));
 }
 
-/** As prompt as {@link nftSync}, but does not block: nft starts in this turn, at high priority. */
+/**
+ * Starts nft immediately and at high priority, as {@link nftSync} does, but without blocking the
+ * thread until it ends.
+ */
 export function nftUrgently(script: string, signal: AbortSignal): Promise<void> {
   return run(script, { timeoutMs: TIMEOUT_MS, signal, isUrgent: true });
 }
@@ -183,7 +186,8 @@ function run(script: Script, options: RunOptions): Promise<void> {
 function withScript<T>(script: string, start: (stdio: Stdio) => T): T {
   const file = check(createMemoryFile('nft-script', MFD_CLOEXEC), 'create a file for nft');
   try {
-    // A positioned write leaves the file offset at 0.
+    // Write at an explicit position, which leaves the file offset at 0, so that nft reads the
+    // script from its start.
     assert(writeSync(file, script, 0) === Buffer.byteLength(script), 'the nft script is truncated');
     return start([file, 'ignore', 'pipe']);
   } finally {
@@ -210,8 +214,9 @@ export function nftInterface(name: string): string {
 let queries: { readonly namespace: string; readonly socket: NetlinkSocket } | undefined;
 
 /**
- * A shared netfilter socket for synchronous queries. It stays open, because closing one waits for
- * the nftables transaction in progress, which can take seconds.
+ * A shared netfilter socket for synchronous queries. It stays open, because closing a netfilter
+ * socket blocks the thread until any nftables transaction in progress has ended, which can take
+ * seconds.
  */
 export function querySocket(): NetlinkSocket {
   const namespace = readlinkSync('/proc/thread-self/ns/net');
@@ -233,7 +238,10 @@ export function hasTable(socket: NetlinkSocket, family: NftFamily, name = TABLE)
   return unless(ABSENT, () => socket.acknowledge(tableQuery(family, name)));
 }
 
-/** Null if the table is missing. A table that is created again gets a new handle. */
+/**
+ * The table's handle, or null if the table is missing. The kernel gives each table that it creates
+ * a new handle, so a changed handle shows that the table was replaced.
+ */
 export function tableHandle(socket: NetlinkSocket, family: NftFamily, name: string): bigint | null {
   let handle: bigint | null = null;
   unless(ABSENT, () => {
@@ -251,7 +259,7 @@ function tableQuery(family: NftFamily, name: string): NetlinkRequest {
   return { type: NFT_MSG_GETTABLE, payload, what: `look for the nft table ${family} ${name}` };
 }
 
-/** False also if the table is missing. */
+/** Whether the table has this chain. False if the table itself is missing. */
 export function hasChain(
   socket: NetlinkSocket,
   family: NftFamily,
@@ -322,7 +330,10 @@ function decodeCounter(payload: Buffer): readonly [name: string, packets: number
   return [fromCString(name), Number(packets.readBigUInt64BE(0))];
 }
 
-/** The packets of one counter; 0 if it is missing. A dump would walk the counters of all tables. */
+/**
+ * The packet count of one named counter, or 0 if it is missing. The counter is requested by name,
+ * because a dump would make the kernel walk the counters of all tables.
+ */
 export function readCounter(
   socket: NetlinkSocket,
   family: NftFamily,
@@ -397,7 +408,10 @@ function elementLists(family: NftFamily, set: string, table: string): Buffer[] {
   return lists;
 }
 
-/** A value, or an anonymous set: one lookup per packet for any number of values. */
+/**
+ * Writes the values for a match in a rule. Several values become an anonymous set, which costs one
+ * lookup per packet however many there are.
+ */
 export function oneOf(values: readonly string[]): string {
   return values.length === 1 ? values.join() : `{ ${values.join(', ')} }`;
 }

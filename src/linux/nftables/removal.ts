@@ -24,7 +24,10 @@ const NFNL_MSG_BATCH_END = 17;
 const NFT_MSG_DELTABLE = (NFNL_SUBSYS_NFTABLES << 8) | 2;
 const NFT_MSG_DELSETELEM = (NFNL_SUBSYS_NFTABLES << 8) | 14;
 
-/** Blocks until the table is gone. Returns a description of it, if it was there. */
+/**
+ * Deletes the table, and blocks until it is gone. Returns a list with the table's description,
+ * which is empty if the table did not exist.
+ */
 export function deleteTable(family: NftFamily, name = TABLE): string[] {
   if (!tableExists(family, name)) return [];
   const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
@@ -35,8 +38,9 @@ export function deleteTable(family: NftFamily, name = TABLE): string[] {
 }
 
 /**
- * Deletes a table in the background with nft. Netlink is used only if nft is missing or crashes,
- * because it blocks this thread during the transactions of other programs.
+ * Deletes a table in the background by running nft. If nft is missing or crashes, netlink is used
+ * instead. Netlink is only the fallback, because it blocks this thread while any other program's
+ * transaction is in progress.
  */
 export async function deleteTableLater(
   family: NftFamily,
@@ -51,7 +55,7 @@ export async function deleteTableLater(
   }
 }
 
-/** Blocks until the set is empty. It need not exist. */
+/** Empties a set, and blocks until that is done. A missing set is not an error. */
 export function flushSet(family: NftFamily, set: string, table = TABLE): void {
   const payload = elementsQuery(family, set, table);
   commit({ type: NFT_MSG_DELSETELEM, payload, what: `flush the nft set ${set}` });

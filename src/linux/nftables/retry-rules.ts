@@ -1,16 +1,17 @@
 /**
- * The rules that give a refused connection another backend. Pure text.
+ * The nftables rules that give a refused connection another backend. This module only builds text.
  *
  * A server that has just stopped still gets its share of new connections, and its host answers each
- * SYN with a reset. NAT cannot send that SYN elsewhere, but the client can: these rules drop the
- * reset, so the client retransmits its SYN a second later, and the SYN is balanced afresh.
+ * SYN with a reset. NAT cannot send that SYN to another backend afterwards. So these rules drop the
+ * reset. The client then retransmits its SYN a second later, and that SYN is balanced afresh.
  *
  * That works because conntrack deletes a connection whose first reply is a reset. The reset then
- * has the status `dying`, which tells it from the reset of an established connection.
+ * has the conntrack status `dying`, by which the rules tell it from the reset of an established
+ * connection.
  *
- * The rules run after the reply's source has been translated back to the frontend. Each frontend
- * that retries has one rule, which only refusals reach. Its counter tells the agent to look for the
- * backend that refuses (lb/kernel/refusals.ts).
+ * The rules run after the reply's source has been translated back to the frontend's address. Each
+ * frontend that retries has one rule, which only such resets reach. When the rule's counter rises,
+ * the agent looks for the backend that refuses (lb/kernel/refusals.ts).
  */
 import type { Frontend } from './dispatch.ts';
 
@@ -28,10 +29,11 @@ export function retryRule({ address, port }: Frontend, counter: string): string 
 }
 
 /**
- * For a table's body. A reset for a client on this host passes `input`, and any other passes
+ * The chains that catch the resets, for use in a table's body. They are on two hooks, because a
+ * reset for a client on this host passes `input`, and a reset for any other client passes
  * `postrouting`.
  *
- * @param leaving a further condition for resets that leave this host
+ * @param leaving a further condition that resets must meet if they leave this host
  */
 export function retryChains(leaving?: string): string {
   const isLeavingRefusal = leaving === undefined ? IS_REFUSAL : `${IS_REFUSAL} ${leaving}`;

@@ -10,8 +10,8 @@
  * | an anonymous map, also one of verdicts  | 1.1.2 or later | 1.1.1 and earlier    |
  * | `typeof` with a verdict as the value    | 1.0.6, 1.1.3   | 0.9.8                |
  *
- * Other `typeof` declarations, concatenated types and anonymous sets are safe. No verdict map is,
- * so dispatch.ts uses rules.
+ * Other `typeof` declarations, concatenated types and anonymous sets are safe. Every way of
+ * declaring a verdict map crashes some version, so dispatch.ts uses one rule per frontend instead.
  */
 import type { IpFamily } from '../../base/ip.ts';
 
@@ -40,7 +40,7 @@ export interface SetOptions {
   readonly elements?: readonly string[];
 }
 
-/** An address, a protocol and a port. */
+/** The field types of a set key that identifies an endpoint: an address, a protocol and a port. */
 export function endpointKey(family: IpFamily): readonly FieldType[] {
   return [ADDRESS_TYPE[family], 'inet_proto', 'inet_service'];
 }

@@ -14,10 +14,11 @@ import { keepTable, type TableScript } from './table-keeper.ts';
 export const ACCESS_TABLE = `${TABLE}_access`;
 
 /**
- * Matches the packets of the relay's self-test, which must pass even if the sending member is not
- * an allowed source. They are a SYN and a RST without options or data, whose otherwise unused
- * acknowledgment field is set. Someone who forges such a SYN gets a SYN-ACK but no connection,
- * because every segment with ACK or data is dropped.
+ * Matches the packets of the `relay` data path's self-test, which must pass even if the sending
+ * member is not an allowed source. They are a SYN and a RST without options or data. They are
+ * recognized by a nonzero acknowledgment number, which is normally unused without the ACK flag. A
+ * forbidden client that forges such a SYN gets a SYN-ACK but no connection, because all its
+ * segments with ACK or data are dropped.
  */
 const PROBE = 'tcp flags & ack == 0 tcp ackseq != 0 tcp sport 20000-29999';
 

@@ -1,7 +1,8 @@
 /**
- * Uses nftables to redirect connections for VIP:port to the port of a local proxy. The code calls
- * this steering. It happens before the socket lookup, so an API server may listen on the same port
- * on all addresses. It uses a dedicated table, which is always replaced as a whole.
+ * Uses nftables to redirect connections for VIP:port to the port of a proxy on this host. The code
+ * calls this *steering*. The redirection happens before the kernel looks for a listening socket, so
+ * the proxy gets these connections even if an API server listens on the VIP's port on all
+ * addresses. The rules have a table of their own, which is always replaced as a whole.
  *
  * The rules are installed on every member and match only on the holder (`fib daddr type local`), so
  * no rule changes when a VIP moves. Only the port is translated, so the proxy still sees which VIP
@@ -12,12 +13,18 @@ import type { Redirect, Steering } from '../../lb/ports.ts';
 import { replaceTable, TABLE } from './nft.ts';
 import { keepTable, type TableScript } from './table-keeper.ts';
 
-/** Before `dstnat` (-100), where kube-proxy and others translate: the first translation counts. */
+/**
+ * The redirection runs before `dstnat` (-100), where kube-proxy and others translate, because only
+ * a connection's first translation takes effect.
+ */
 const NAT_PRIORITY = -110;
-/** Our filter chain runs before the host's own firewall (0), and applies whatever that accepts. */
+/**
+ * Our filter chain runs before the host's own firewall, which has priority 0. A packet that our
+ * chain drops stays dropped, even if that firewall would accept it.
+ */
 const FILTER_PRIORITY = -10;
 
-/** Steering in the network namespace in which it is used. */
+/** Creates the nftables implementation of steering, for the caller's network namespace. */
 export function createNftSteering(): Steering {
   const keep = keepTable('inet', TABLE);
   return { set: (redirects) => keep(scriptOf(redirects)), clear: () => keep(null) };

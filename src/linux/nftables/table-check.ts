@@ -27,21 +27,30 @@ export class TableCheck {
   #handle: bigint | null = null;
   #last: { readonly generation: number; readonly isIntact: boolean } | null = null;
 
-  /** @param socket by default, that of the caller's network namespace */
+  /**
+   * @param socket the netfilter socket for queries. By default, the shared socket of the caller's
+   *   network namespace is used.
+   */
   constructor(family: NftFamily, name: string, socket?: NetlinkSocket) {
     this.#family = family;
     this.#name = name;
     this.#socket = socket;
   }
 
-  /** The table has just been written with this many rules. */
+  /**
+   * Notes that the writer has just written the table with this many rules. Later checks expect that
+   * number.
+   */
   expect(rules: number): void {
     this.expectComputed(() => rules);
     if (rules > 0) this.noteHandle();
     else this.forgetHandle();
   }
 
-  /** Like {@link expect}, for a table that may not exist yet. `rules` is called at each count. */
+  /**
+   * Like {@link expect}, for a table that may not exist yet. Each check calls `rules` to get the
+   * expected number.
+   */
   expectComputed(rules: () => number): void {
     this.#isExpected = (found) => found === rules() && !this.isReplaced();
     this.#last = null;
@@ -58,7 +67,10 @@ export class TableCheck {
     this.#last = null;
   }
 
-  /** Whether another table has taken the place of the writer's own. Lists no rules. */
+  /**
+   * Whether the writer's table has been replaced by another of the same name. This is cheap,
+   * because it compares only the handle and lists no rules.
+   */
   isReplaced(): boolean {
     if (this.#handle === null) return false;
     const handle = unlessQueryFails(() => this.#readHandle(), null);
@@ -86,13 +98,18 @@ export class TableCheck {
     return rules;
   }
 
-  /** The table's contents are unknown: it is neither intact nor damaged. */
+  /**
+   * Drops all expectations. Until new ones are set, the table counts as neither intact nor damaged.
+   */
   forget(): void {
     this.#isExpected = null;
     this.#last = null;
   }
 
-  /** Whether the table is intact. None of the writer's own transactions may be in progress. */
+  /**
+   * Checks whether the table is intact. Do not call this while one of the writer's own transactions
+   * is in progress, because a half-written table would look damaged.
+   */
   verify(): boolean {
     const isExpected = this.#isExpected;
     if (isExpected === null) return false;

@@ -1,4 +1,7 @@
-/** Keeps an nftables table that is always replaced as a whole. */
+/**
+ * Installs an nftables table that is always replaced as a whole, and installs it again if another
+ * program has changed it.
+ */
 
 import { serial } from '../../base/serial.ts';
 import { type NftFamily, nft, tableExists } from './nft.ts';
@@ -7,15 +10,21 @@ import { TableCheck } from './table-check.ts';
 import { markUnused, markUsed } from './unused-tables.ts';
 
 export interface TableScript {
-  /** Replaces the table. */
+  /** The nft script that replaces the table. */
   readonly text: string;
   readonly ruleCount: number;
 }
 
-/** Null removes the table. Calls take effect in their order. */
+/**
+ * Installs the table from `script`, or removes the table if `script` is null. Calls take effect in
+ * the order in which they are made.
+ */
 export type TableKeeper = (script: TableScript | null) => Promise<void>;
 
-/** Runs nft only if the script has changed, or another program has touched the table. */
+/**
+ * Returns a function that installs the named table. That function runs nft only if the script
+ * differs from the last one, or if another program has changed the table.
+ */
 export function keepTable(
   family: NftFamily,
   name: string,

@@ -1,8 +1,11 @@
 /**
- * A table that other programs cannot flush. Since Linux 5.12 a process can own an nftables table:
- * `nft flush ruleset` skips it, and it is deleted when its owner exits. The owner, or keeper, is an
- * nft process in its own session, which runs the agent's scripts and outlives it. Its fence
- * therefore closes on time if the agent is stopped or killed, even after a flush.
+ * Provides a table for the fence that other programs cannot flush, the *kept* table. Since Linux
+ * 5.12 a process can own an nftables table: `nft flush ruleset` skips the table, and the kernel
+ * deletes it when its owner exits.
+ *
+ * The owner, called the *keeper*, is an nft process in a session of its own. It runs the scripts
+ * that the agent sends it, and outlives the agent. So if the agent is stopped or killed, the fence
+ * in this table still blocks the VIPs when the lease ends, even after a flush.
  */
 import { ftruncateSync, readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
@@ -24,12 +27,15 @@ import {
 /** The keeper's table. */
 export const KEPT_TABLE = `${TABLE}_kept`;
 
-/** A nonexistent include path. nft ignores it, and it identifies keeper processes. */
+/**
+ * An include path that does not exist, and so has no effect on nft. It is on each keeper's command
+ * line, so that keepers can be found among the host's processes.
+ */
 const MARK = '/holdfast/keeper';
 /**
- * The shell command that starts the keeper. Descriptor 3 is the script, and 4 the pipe that brings
- * commands. nft also inherits the writing end of that pipe, so it sees no end of input when the
- * agent exits.
+ * The shell command that starts the keeper. Descriptor 3 is a memory file that holds the script to
+ * run, and descriptor 4 is a pipe from which nft reads commands. nft also inherits the writing end
+ * of that pipe. It therefore sees no end of input when the agent exits, and keeps running.
  */
 const PROGRAM = 'nft -i -I "$0" <&4 >/dev/null 2>&1 &';
 /**
@@ -38,7 +44,10 @@ const PROGRAM = 'nft -i -I "$0" <&4 >/dev/null 2>&1 &';
  */
 const RUN_SCRIPT = 'include "/proc/self/fd/3"\n';
 const O_CLOEXEC = 0x80000;
-/** How long the table may take to appear: nft has some thousand rules to read. */
+/**
+ * How long to wait for the keeper's table to appear. nft may first have to read a few thousand
+ * rules.
+ */
 const APPEARS_MS = 1_000;
 const POLL_EVERY_MS = 2;
 const POLL_UPDATE_MS: Millis = 10;
@@ -46,7 +55,7 @@ const POLL_UPDATE_MS: Millis = 10;
 /** This process's connection to the nft that owns the kept table. */
 export class TableOwner {
   readonly #script = check(createMemoryFile('nft-script', MFD_CLOEXEC), 'create a file for nft');
-  /** Null once closed. */
+  /** The writing end of the pipe that carries commands to the keeper. Null once it is closed. */
   #commands: number | null = null;
   /**
    * The number of the latest script. The keeper sends no replies, so each script creates an empty
@@ -55,8 +64,8 @@ export class TableOwner {
   #version = 0;
 
   /**
-   * Replaces the kept table, and blocks until it is there. Returns null where the kernel or nft is
-   * too old.
+   * Starts a new keeper with `body` as its table, in place of any earlier keeper, and blocks until
+   * the table exists. Returns null if the kernel or nft is too old for owned tables.
    */
   static start(body: string): TableOwner | null {
     endTableOwners();
@@ -68,7 +77,10 @@ export class TableOwner {
     return null;
   }
 
-  /** Like {@link start}, in the background. After an abort, the caller must end the keeper. */
+  /**
+   * Like {@link start}, but does not block. If `signal` is aborted, the keeper may already be
+   * running, and the caller must end it.
+   */
   static async startLater(body: string, signal: AbortSignal): Promise<TableOwner | null> {
     signal.throwIfAborted();
     await endTableOwnersLater();
@@ -99,8 +111,8 @@ export class TableOwner {
     this.#submit(`${commands}delete chain netdev ${KEPT_TABLE} ${this.#marker}\n`, body);
     await wait(() => !this.isOpen || !tableExists('netdev', KEPT_TABLE) || this.#isCurrent());
     if (this.isOpen && this.#isCurrent()) return;
-    // The keeper may still read the script later, so close the connection before another update can
-    // overwrite it.
+    // The update has timed out, but the keeper may still read its script later. Close the
+    // connection, so that no later update overwrites the script in the meantime.
     this.close();
     throw new OperatingError({
       code: 'nft-failed',
@@ -133,7 +145,8 @@ export class TableOwner {
     check(makePipe(ends, O_CLOEXEC), 'create a pipe to nft');
     const [reading = -1, writing = -1] = ends;
     const stdio = ['ignore', 'ignore', 'ignore', this.#script, reading, writing] as const;
-    // If it fails to start, the marker never appears.
+    // A failure to start is ignored here. The caller notices it, because the chain that confirms
+    // the script (the marker) never appears.
     spawnPromptly('sh', ['-c', PROGRAM, MARK], { stdio: [...stdio], detached: true }).on(
       'error',
       () => undefined,
@@ -152,7 +165,8 @@ export class TableOwner {
     ftruncateSync(this.#script);
     const written = writeSync(this.#script, script, 0);
     assert(written === Buffer.byteLength(script), 'the nft script is truncated');
-    // Fails if nft has ended, and then the marker never appears.
+    // This write fails if the keeper has exited. The caller notices that, because the chain that
+    // confirms the script (the marker) never appears.
     this.#write(RUN_SCRIPT);
   }
 
@@ -185,7 +199,7 @@ function killTableOwners(): boolean {
     try {
       process.kill(-group, 'SIGKILL');
     } catch {
-      // It has ended meanwhile.
+      // The keeper has already exited.
     }
   }
   return groups.size > 0;
@@ -217,7 +231,8 @@ function tableOwners(): number[] {
       try {
         if (!readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(`\0${MARK}\0`)) return [];
         if (readlinkSync(`/proc/${pid}/ns/net`) !== here) return [];
-        // proc_pid_stat(5): the name may hold anything; the group is the third field after it.
+        // In /proc/PID/stat, the process group is the third field after the process name. The name
+        // is in parentheses and may contain any character, so count from the last `)`.
         const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
         return [Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[2])];
       } catch {

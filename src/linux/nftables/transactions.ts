@@ -1,10 +1,11 @@
 /**
- * The transactions that bring a forwarding table to its wanted state. Pure.
+ * Computes the nftables transactions that bring a forwarding table to its wanted state. Pure.
  *
- * A kernel without preemption keeps its CPU for a whole transaction, in time quadratic in its size,
- * and the lease's thread may be waiting for that CPU. A large change is therefore split. Its steps
- * are ordered so that the table works after each: targets are added before the references to them,
- * and removed after those.
+ * A kernel without preemption runs nothing else on a CPU during a transaction, and the time grows
+ * with the square of the transaction's size. The thread that renews the lease may be waiting for
+ * that CPU, so one large transaction could let the lease expire. A large change is therefore split
+ * into steps. They are ordered so that the table works after each one: a chain, set or counter is
+ * added before the rules that refer to it, and removed after them.
  */
 
 import { sameData } from '../../base/same-data.ts';
@@ -20,7 +21,7 @@ import { addSet } from './sets.ts';
 /** Commands that must be in one transaction. */
 type Step = string;
 
-/** The names of what the kernel has in a table. */
+/** The names of the objects that exist in the kernel's table. */
 export interface Installed {
   readonly chains: ReadonlySet<string>;
   readonly counters: ReadonlySet<string>;
@@ -88,9 +89,9 @@ export function changes(
 }
 
 /**
- * The scripts that install `after` when the table is missing or its rules are unknown. Frontends
- * that the existing table serves are served throughout. The first transaction fails if that table
- * has incompatible sets or hooks.
+ * The scripts that install `after` when the table is missing or its rules are unknown. If the table
+ * exists, its frontends keep working throughout. If its sets or hooks are declared differently from
+ * ours, the first transaction fails.
  */
 export function replacement(installed: Installed, after: ForwardRules, of: ForwardTable): string[] {
   const table = `inet ${of.name}`;
@@ -121,13 +122,19 @@ export function replacement(installed: Installed, after: ForwardRules, of: Forwa
   ]);
 }
 
-/** Deletes the table and builds it again, which leaves a gap unless one transaction is enough. */
+/**
+ * The scripts that delete the table and build it again. Unless that fits in one transaction, some
+ * frontends are not served until the last script has run.
+ */
 export function recreation(after: ForwardRules, of: ForwardTable): string[] {
   const [first = '', ...rest] = replacement(NOTHING_INSTALLED, after, of);
   return [removeTable('inet', of.name) + first, ...rest];
 }
 
-/** Whether one transaction may delete a table with these chains. */
+/**
+ * Whether a table with these chains is small enough to be deleted within the size limit of one
+ * transaction.
+ */
 export function isSmall(chains: Installed['chains']): boolean {
   return chains.size * FLUSH_BYTES <= TRANSACTION_BYTES;
 }
@@ -147,7 +154,8 @@ function additions(
       if (slots.length === 0) return filling;
       const set = slotSetOf(chain);
       const flush = installed.sets.has(set) ? `flush set ${table} ${set}\n` : '';
-      // With `add element`, nft 0.9.8 would swap the bytes of each integer.
+      // The elements are given in the set's declaration, because with `add element`, nft 0.9.8
+      // would swap the bytes of each integer.
       return flush + addSet(table, set, ['integer'], { elements: slots }) + filling;
     }),
   ];

@@ -5,14 +5,16 @@ import { listAddresses } from '../netlink/rtnetlink.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
 
 /**
- * Matches masqueraded connections whose client and backend are both reached through one interface.
- * That excludes this host's processes and pods. The function caches routes, so use it for one dump.
+ * Returns a test for connections that only pass through this host: they are masqueraded, and both
+ * client and backend are reached through the same interface. Connections of this host's own
+ * processes and pods do not match. The test caches its route lookups, so create a new one for each
+ * conntrack dump.
  */
 export function transitTest(socket: NetlinkSocket): (connection: Connection) => boolean {
   let links: Map<string, string | null> | undefined;
   const linkOf = (address: string): string | null => {
-    // This host's own addresses are entered with no interface, because a route lookup would name
-    // one for them too.
+    // This host's own addresses are recorded as having no interface. A route lookup would name an
+    // interface for them too, and they could then be mistaken for other hosts.
     links ??= new Map(listAddresses(socket).map((row) => [row.address, null]));
     if (!links.has(address)) links.set(address, linkTo(socket, address));
     return links.get(address) ?? null;

@@ -1,4 +1,7 @@
-/** Chains of other software that look like source filters, but restrict no client of a VIP. */
+/**
+ * Chains of other software that the inspection of the host firewall skips. Their rules seem to drop
+ * some clients by source address, but do not affect any client of a VIP.
+ */
 
 const UNRELATED: ReadonlySet<string> = new Set([
   // kube-router and k3s: NetworkPolicy for local pods, selected by their addresses.

@@ -3,7 +3,10 @@
  * and iptables-legacy store the same structures. Pure.
  */
 
-/** `source`: depends on the client. Null: unknown. */
+/**
+ * Whether a packet matches. `source` means that this depends on the client, and null means that it
+ * is unknown.
+ */
 export type Match = boolean | 'source' | null;
 
 const BY_SOURCE = ['set', 'iprange', 'geoip', 'recent', 'hashlimit', 'connlimit', 'mac'];

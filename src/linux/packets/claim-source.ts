@@ -27,8 +27,8 @@ import {
 } from './packet-socket.ts';
 
 /**
- * How often the sockets are read while claims keep arriving. This delay is acceptable, because a
- * conflict over a VIP lasts longer.
+ * How often the sockets are read while claims keep arriving. A claim may thus be noticed this much
+ * later. That is acceptable, because a real conflict over a VIP lasts longer than this.
  */
 const BUSY_EVERY_MS: Millis = 40;
 /**
@@ -39,7 +39,7 @@ const MAX_COMPARISONS = 128;
 const ACCEPT: FilterStep = [0x06, 0, 0, FRAME_BYTES];
 const REJECT: FilterStep = [0x06, 0, 0, 0];
 
-/** The MAC that claims `address` with this frame, or null. */
+/** Decodes a frame. If it claims `address`, returns the claiming host's MAC, and otherwise null. */
 export type ConflictCodec = (address: string, frame: Uint8Array) => string | null;
 
 interface ClaimListener {
@@ -49,8 +49,8 @@ interface ClaimListener {
 }
 
 /**
- * A socket that is needed: it listens on one interface for claims of these addresses, all of one
- * family.
+ * Describes a socket that should be open. It listens on one interface for claims of these
+ * addresses, which are all of one family.
  */
 interface Wanted {
   readonly index: number;
@@ -117,8 +117,8 @@ class ConflictListeners implements ClaimSource {
     const { index, family, addresses } = wanted;
     const fd = openPacketSocket();
     const ethertype = family === 4 ? Ethertype.arp : Ethertype.ipv6;
-    // The interface may have just been deleted. The kernel's event for that leads to another call
-    // of listen().
+    // ENODEV means that the interface has just been deleted. That can be ignored, because the
+    // kernel's event for the deletion makes the agent call listen() again.
     const heard = unless([Errno.ENODEV], () => listenOn(fd, index, ethertype, filterOf(wanted)));
     if (!heard) {
       closePacketSocket(fd);
@@ -130,7 +130,8 @@ class ConflictListeners implements ClaimSource {
 
   #poll(): boolean {
     const heard = [...this.#listeners.values()].map((listener) => this.#heardBy(listener));
-    // Notify after reading all sockets, because the callback may change them.
+    // Report the claims only after all sockets have been read, because the callback may open or
+    // close sockets.
     for (const claim of heard.flatMap(({ claims }) => claims)) this.#onClaim(claim);
     return heard.some(({ frames }) => frames > 0);
   }
@@ -171,7 +172,7 @@ function filterOf({ index, family, addresses }: Wanted): readonly FilterStep[] {
   return [...fromOwnNetwork(index), ...claims];
 }
 
-/** Frames of ARP whose sender is one of the addresses. */
+/** A socket filter that accepts the ARP frames whose sender is one of the addresses. */
 function arpFilter(addresses: readonly string[]): readonly FilterStep[] {
   return [[0x20, 0, 0, ARP_SENDER], ...takeOneOf(addresses.map((address) => word(address, 0)))];
 }

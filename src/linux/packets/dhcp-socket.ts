@@ -1,4 +1,7 @@
-/** A packet socket for DHCP. It leaves UDP port 68 to the host's own client. */
+/**
+ * Sends and receives DHCP messages on a packet socket instead of a UDP socket, so that UDP port 68
+ * stays free for the host's own DHCP client.
+ */
 import type { Link } from '../../vip/ports.ts';
 import { receive } from '../libc.ts';
 import {
@@ -14,9 +17,10 @@ const MAX_FRAME_BYTES = 1_514;
 const FRAMES_PER_READ = 128;
 
 /**
- * The socket listens for all protocols, because it then receives frames before tc does. That is
- * needed for the DHCP server Kea, which sends its reply to a REBINDING request to the leased
- * address. Our responder, the tc program that answers for Service VIPs, would drop that reply.
+ * The socket listens for all protocols, because such a socket receives frames before tc programs
+ * can drop them. The DHCP server Kea makes that necessary. It sends its reply to a REBINDING
+ * request to the leased address, which is a VIP. Our responder, the tc program that answers for
+ * Service VIPs, would drop that reply.
  */
 const ETH_P_ALL = 3;
 
@@ -36,7 +40,7 @@ const TO_CLIENT_PORT: readonly FilterStep[] = [
 
 export interface DhcpSocket {
   send(frame: Uint8Array): void;
-  /** A bounded number of the frames that have arrived for the client port. */
+  /** Yields the waiting frames for the DHCP client port, up to a limit for each call. */
   receive(): Iterable<Buffer>;
   close(): void;
 }

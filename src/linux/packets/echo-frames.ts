@@ -8,12 +8,15 @@ import { Ethertype, type FilterStep, FRAME_BYTES } from './packet-socket.ts';
 const ETHERNET_BYTES = 14;
 const ECHO_BYTES = 8;
 /**
- * A value that requests carry in the IPv4 identification or the IPv6 flow label. Our responder, the
- * eBPF program that answers for Service VIPs, returns it in its reply, and Linux does not. So the
- * value shows which of the two replied.
+ * A value that our echo requests carry in the IPv4 identification or the IPv6 flow label. Our
+ * responder, the eBPF program that answers for Service VIPs, repeats the value in its reply, but
+ * Linux's own network stack does not. So a reply shows which of those two sent it.
  */
 export const ECHO_MARK = 0x4846;
-/** A host that does not have the address must not forward the request. */
+/**
+ * The TTL of a request. It is 1, so that a host that does not have the address cannot forward the
+ * request to one that does.
+ */
 export const ECHO_TTL = 1;
 
 /** Offsets are from the start of the frame. */
@@ -68,7 +71,9 @@ export function echoFilter(isIpv6: boolean, id: number, needsResponder: boolean)
   ];
 }
 
-/** The target that sent this frame, which has passed {@link echoFilter}. */
+/**
+ * Finds which of the pinged targets sent this reply. The frame must have passed {@link echoFilter}.
+ */
 export function echoedTarget(
   isIpv6: boolean,
   frame: Uint8Array,

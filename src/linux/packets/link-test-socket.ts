@@ -1,7 +1,8 @@
 /**
  * The packet socket of the self-test that checks whether the link carries forwarded packets between
- * members. Its frames bypass tc in both directions. Forwarded packets bypass a CNI's tc programs
- * too, so those programs must not decide the test's result.
+ * members. Its frames bypass tc programs in both directions. That is intended: real forwarded
+ * packets bypass a CNI's tc programs too, so a program that dropped the test's frames would give a
+ * false result.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -26,7 +27,10 @@ import { LINK_TEST_ADDRESSES } from './self-test-packets.ts';
 export interface LinkTestSocket {
   /** Null if the interface is gone. */
   mtuOf(name: string): number | null;
-  /** A frame that cannot be sent counts as lost. */
+  /**
+   * Sends a frame. Errors are not reported, so the test treats an unsent frame like one that the
+   * network has lost.
+   */
   send(interfaceIndex: number, frame: Uint8Array): void;
   /** A batch of the waiting frames, each cut to its first bytes; empty if there are none. */
   receive(): readonly Buffer[];
@@ -35,7 +39,10 @@ export interface LinkTestSocket {
 
 export interface LinkTestHost {
   open(): LinkTestSocket;
-  /** Removes the test's blackhole routes, which stay on the host when a socket is closed. */
+  /**
+   * Removes the blackhole routes that keep this host from forwarding the test's packets. Closing a
+   * socket does not remove them.
+   */
   release(): void;
 }
 
@@ -105,15 +112,17 @@ export function removeLinkTestRoutes(): void {
 }
 
 /**
- * A host that forwards would send the test's packets on to its gateway. The blackhole routes that
- * stop them are in the `local` table, which routing daemons do not export.
+ * Adds or deletes blackhole routes for the test's addresses. Without them, a host with IP
+ * forwarding would pass the test's packets on to its gateway. The routes are in the `local` table,
+ * so that routing daemons do not export them.
  */
 function changeRoutes(type: number, flags: number): void {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   for (const { client } of Object.values(LINK_TEST_ADDRESSES)) {
     const bytes = defined(parseIp(client), 'an address');
     const payload = Buffer.concat([
-      // struct rtmsg. The prefix covers both addresses.
+      // struct rtmsg. The prefix is one bit shorter than an address, so that it covers both the
+      // test's client address and its server address.
       Uint8Array.of(bytes.length === 4 ? AF_INET : AF_INET6, bytes.length * 8 - 1, 0, 0),
       Uint8Array.of(RT_TABLE_LOCAL, ROUTE_PROTOCOL, 0, RTN_BLACKHOLE),
       u32(0),

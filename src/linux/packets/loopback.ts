@@ -7,7 +7,7 @@ import { relocate } from '../bpf/loader.ts';
 import { loadClassifier, testRun } from '../bpf/syscall.ts';
 import { loopbackProgram } from './gen/loopback.ts';
 
-/** Loaded on first use. It ends with the process. */
+/** The eBPF program. It is loaded on first use, and stays loaded until the process exits. */
 let program: number | undefined;
 
 export function loopBack(index: number, frame: Uint8Array): void {

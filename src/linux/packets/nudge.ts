@@ -1,8 +1,9 @@
 /**
- * Resets an idle client whose connection was ended here, without knowing its sequence numbers. This
- * sends an out-of-window segment from the address that it is connected to. The client replies with
- * an ACK (RFC 9293 section 3.10.7.4), and this host's stack, which has no such connection, answers
- * that with a valid reset.
+ * Resets an idle client whose connection this host has ended. A valid reset needs the connection's
+ * sequence numbers, which are not known here. So this module sends the client a *nudge*: a TCP
+ * segment outside its window, from the address that it is connected to. The client replies with an
+ * ACK (RFC 9293 section 3.10.7.4). This host's kernel has no such connection, and answers the ACK
+ * with a valid reset.
  */
 import { parseIp } from '../../base/ip.ts';
 import { IPPROTO_RAW } from '../constants.ts';
@@ -19,8 +20,8 @@ export interface Silent {
 }
 
 /**
- * Nudges the clients of these connections, all of one family. Lost segments are not resent, because
- * the client's own keepalive has the same effect.
+ * Nudges the clients of these connections, which must all be of one address family. A lost nudge is
+ * not sent again, because the client's next keepalive also gets a reset.
  */
 export function nudge(connections: readonly Silent[]): void {
   const [first] = connections;

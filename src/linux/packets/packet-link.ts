@@ -1,6 +1,7 @@
 /**
- * Raw Ethernet frames over AF_PACKET (packet(7)). They do not bypass the fence: they pass the
- * interface's egress hooks like all other frames, and are dropped there after the deadline.
+ * Sends and receives raw Ethernet frames over AF_PACKET (packet(7)), to announce VIPs and to
+ * *probe* who answers for an address. These frames do not bypass the fence. They pass the
+ * interface's egress hooks like all other frames, so the fence drops them once the lease has ended.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { sleep } from '../../base/clock.ts';
@@ -44,7 +45,10 @@ const REQUESTS_PER_TURN = 32;
 /** The maximum number of replies to report. */
 const ANSWERS_MAX = 16;
 
-/** @param codec encodes requests and decodes replies; this module knows no protocol */
+/**
+ * @param codec encodes a probe's requests and decodes the replies, so that this module need not
+ *   know ARP or NDP
+ */
 export function createPacketLink(clock: Clock, codec: ProbeCodec): AnnounceLink {
   const sender = openPacketSocket();
   const listeners = new Listeners();
@@ -57,9 +61,9 @@ export function createPacketLink(clock: Clock, codec: ProbeCodec): AnnounceLink 
 }
 
 /**
- * A pool of receiving sockets, which drop all frames while idle. They are reused because closing
- * one blocks a thread of libuv's pool, and a Raft election needs those threads to write votes to
- * disk.
+ * A pool of receiving sockets. While a socket is idle, its filter drops all frames. Sockets are
+ * reused because closing one occupies a thread of libuv's pool for a while. Raft needs those
+ * threads to write votes to disk, so closing many sockets could delay an election.
  */
 class Listeners {
   readonly #idle = new Map<string, number[]>();
@@ -146,7 +150,7 @@ async function probe(
   const loopback = includesOwnHost ? await import('./loopback.ts') : null;
   const { index, mac, own } = ethernetLink(name);
   const ownNetwork = fromOwnNetwork(index);
-  /** By EtherType. */
+  /** The receiving sockets, by EtherType. */
   const sockets = new Map<number, number>();
   const answers = new Map(addresses.map((address) => [address, new Set<string>()]));
   const unanswered = new Set(addresses);
@@ -163,7 +167,8 @@ async function probe(
     const isFirst = unanswered.delete(address);
     if (!isLate) onAnswer?.(address, claimant);
     else if (isFirst) onLateAnswer?.(address, claimant);
-    // Clients use the first reply, so wait only briefly for a second.
+    // Every address has been answered for, so the probe may end early. It waits only briefly for a
+    // second host's reply, because clients use the first reply that they get.
     const endsEarly = source !== undefined || includesOwnHost;
     if (endsEarly && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
   };
@@ -220,7 +225,7 @@ async function ping(
   id: number,
   { from, targets, waitMs, needsResponder, onLateAnswer }: PingRequest,
 ): Promise<ReadonlyMap<string, string>> {
-  /** By EtherType. */
+  /** The receiving sockets, by EtherType. */
   const sockets = new Map<number, number>();
   const answers = new Map<string, string>();
   // Index 0 receives from all interfaces.

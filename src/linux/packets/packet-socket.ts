@@ -42,7 +42,10 @@ export const Ethertype = { ipv4: 0x0800, arp: 0x0806, ipv6: 0x86dd } as const;
 /** Classic BPF (linux/filter.h): code, jump if true, jump if false, operand. */
 export type FilterStep = readonly [code: number, ifTrue: number, ifFalse: number, operand: number];
 
-/** Where a filter loads what the kernel knows of a frame: SKF_AD_* in linux/filter.h. */
+/**
+ * The special offsets from which a filter loads a frame's metadata, such as its interface, instead
+ * of its bytes (SKF_AD_* in linux/filter.h).
+ */
 const SKF_AD_OFF = 2 ** 32 - 0x1000;
 const Ancillary = {
   packetType: SKF_AD_OFF + 4,
@@ -52,7 +55,10 @@ const Ancillary = {
 } as const;
 const VLAN_VID_MASK = 0x0fff;
 
-/** Drops a frame that has a VLAN ID. A tag with ID 0 only sets a priority, and passes. */
+/**
+ * Filter steps that drop a frame with a VLAN ID. A frame whose VLAN tag has the ID 0 passes,
+ * because such a tag only sets a priority.
+ */
 export const WITHOUT_VLAN_ID: readonly FilterStep[] = [
   [0x20, 0, 0, Ancillary.hasVlanTag],
   [0x15, 3, 0, 0],
@@ -106,7 +112,8 @@ export function listenOn(
 
 /** Receives the frames that pass `filter` on any interface, ahead of tc and netfilter. */
 export function listenOnAll(fd: number, filter: readonly FilterStep[]): void {
-  // Otherwise the kernel would clone every packet that the host sends.
+  // Ignore outgoing packets. Otherwise the kernel would clone every packet that the host sends,
+  // just to run this socket's filter on it.
   const on = Buffer.from(Uint32Array.of(1).buffer);
   check(
     setSocketOption(fd, SOL_PACKET, PACKET_IGNORE_OUTGOING, on, on.length),
@@ -124,7 +131,7 @@ export function sendFrame(fd: number, index: number, frame: Uint8Array): string 
   return new KernelError(`send on interface ${index}`, lastErrno()).message;
 }
 
-/** Shared by all sockets, because most polls find nothing and should not allocate. */
+/** Buffers that all sockets share, so that a poll allocates no memory. Most polls find nothing. */
 const scratch = {
   buffer: Buffer.alloc(FRAME_BYTES),
   from: Buffer.alloc(ADDRESS_BYTES),
@@ -132,7 +139,10 @@ const scratch = {
   to: Buffer.alloc(ADDRESS_BYTES),
 };
 
-/** The socket's pending frames. Each is valid only until the next read from any socket. */
+/**
+ * Yields the socket's pending frames. They all use one shared buffer, so a frame is valid only
+ * until the next read from any socket.
+ */
 export function* received(fd: number, withOutgoing = false): Generator<Uint8Array> {
   const { buffer, from, fromLength } = scratch;
   for (let frames = 0; frames < FRAMES_PER_POLL; frames++) {
@@ -177,16 +187,16 @@ export function forget(fd: number): void {
 }
 
 /**
- * Closes in another thread, because the kernel waits 5 to 20 ms for an RCU grace period
- * (packet_release, synchronize_net).
+ * Closes the socket in another thread. The kernel makes close(2) on a packet socket wait 5 to 20 ms
+ * for an RCU grace period (packet_release, synchronize_net), which would block the event loop.
  */
 export function closePacketSocket(fd: number): void {
   close(fd, () => undefined);
 }
 
 /**
- * struct sockaddr_ll: family, protocol (network order), index, type, packet type, MAC. Valid until
- * the next call.
+ * Encodes a struct sockaddr_ll: family, protocol (network order), index, type, packet type, MAC.
+ * The next call overwrites the returned buffer.
  */
 function packetAddress(index: number, ethertype: number): Buffer {
   const address = scratch.to.fill(0);
@@ -214,6 +224,7 @@ function setFilter(fd: number, program: Buffer, steps: number): number {
   header.writeUInt16LE(steps, 0);
   header.writeBigUInt64LE(addressOf(program), 8);
   const result = setSocketOption(fd, SOL_SOCKET, SO_ATTACH_FILTER, header, header.length);
-  // The pointer in `header` is good only as long as `program` lives.
+  // `header` holds only a raw pointer to `program`. Using `program` here keeps the garbage
+  // collector from freeing it before the system call has returned.
   return program.length > 0 ? result : -1;
 }

@@ -1,7 +1,8 @@
 /**
  * The packet socket of the Service probe, which tests a Service VIP by sending it a SYN. The socket
- * listens on all interfaces, because the reply follows the other host's routes. It receives ahead
- * of tc and netfilter, which never saw the SYN as part of a connection and may drop the reply.
+ * listens on all interfaces, because the other host's routes decide where the reply arrives. It
+ * receives frames before tc and netfilter do. Those have not seen the SYN open a connection, and so
+ * may drop the reply.
  */
 import {
   type Arrival,
@@ -70,8 +71,9 @@ export interface ProbeSocket {
 export function openProbeSocket(): ProbeSocket {
   const fd = openPacketSocket();
   try {
-    // Frames with a VLAN ID are dropped. If this host has an interface for that VLAN, the socket
-    // receives the frame again on that interface, without its tag.
+    // The filter drops frames with a VLAN ID. That loses no reply from one of this host's own
+    // VLANs, because the socket receives such a frame again, without its tag, on the VLAN's
+    // interface.
     listenOnAll(fd, [...WITHOUT_VLAN_ID, ...REPLIES]);
   } catch (error) {
     closePacketSocket(fd);

@@ -1,9 +1,10 @@
 /**
- * The self-test's TUN device: packets that this process writes arrive as if from a neighbor. The
- * kernel removes the device and its routes when the process exits.
+ * The self-test's TUN device. Packets that this process writes to it reach the kernel as if a
+ * neighbor had sent them. The kernel removes the device and its routes when the process exits.
  *
- * It has routes instead of addresses, which other programs would take for the host's own: among
- * them nss-myhostname, `hostname -I` and a CNI's autodetection.
+ * The test's addresses are set up as routes, and are not assigned to the device. Programs such as
+ * nss-myhostname, `hostname -I` and a CNI's autodetection would mistake an assigned address for one
+ * of the host's own.
  */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
@@ -34,16 +35,22 @@ const RTN_LOCAL = 2;
 const IFF_UP = 1;
 const [IFLA_MTU, IFLA_AF_SPEC, IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE] = [4, 26, 8, 1];
 const MAX_MTU_BYTES = 65_535;
-/** The kernel has no IPv6. */
+/** The error that a kernel without IPv6 returns. */
 const EAFNOSUPPORT = 97;
 const MAX_PACKET_BYTES = 2_048;
 
 export class SelfTestDevice {
-  /** Null once closed, because the number may be reused at once. */
+  /**
+   * The device's descriptor. It is set to null on closing, because the kernel may give the same
+   * number to another file at once.
+   */
   #fd: number | null = createTunDevice(SELF_TEST_DEVICE);
   readonly #buffer = Buffer.alloc(MAX_PACKET_BYTES);
 
-  /** Makes `own` local, and `peer` reachable through the device. Idempotent. */
+  /**
+   * Adds routes so that the kernel treats `own` as an address of this host, and reaches `peer`
+   * through the device. Idempotent.
+   */
   connect(socket: NetlinkSocket, own: string, peer: string): void {
     addRoute(socket, own, RTN_LOCAL, RT_SCOPE_HOST);
     addRoute(socket, peer, RTN_UNICAST, RT_SCOPE_LINK);
@@ -72,8 +79,9 @@ export class SelfTestDevice {
 }
 
 /**
- * Creates a TUN device that is up and has no address. It lasts until the descriptor is closed. It
- * has the largest MTU, because a CNI may give its pods the smallest MTU of the host's devices.
+ * Creates a TUN device that is up and has no address. It lasts until the returned descriptor is
+ * closed. It gets the largest possible MTU, so that it does not lower the pods' MTU: a CNI may
+ * derive that from the smallest MTU of the host's devices.
  */
 export function createTunDevice(name: string): number {
   const fd = openTun();
@@ -109,8 +117,9 @@ function start(name: string): void {
   const header = Buffer.alloc(16);
   header.writeInt32LE(interfaceIndex(name), 4);
   const mode = attribute(IFLA_INET6_ADDR_GEN_MODE, Uint8Array.of(IN6_ADDR_GEN_MODE_NONE));
-  // The link-local address is turned off in a request of its own. In a combined request, the kernel
-  // would bring the device up before it applied this setting.
+  // Turn off the automatic IPv6 link-local address first, in a request of its own. In a combined
+  // request, the kernel would bring the device up before it applied this setting, and the device
+  // would get the address.
   unless([EAFNOSUPPORT], () =>
     socket.acknowledge({
       type: RTM_NEWLINK,

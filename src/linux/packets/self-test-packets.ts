@@ -7,7 +7,10 @@ import { ipChecksum } from '../../base/ip-checksum.ts';
 
 export const TcpFlag = { fin: 1, syn: 2, rst: 4, ack: 16 } as const;
 
-/** The ends of the link self-test's connection. They are reserved (RFC 5737, RFC 3849). */
+/**
+ * The client and server addresses in the packets of the self-test that checks the link between
+ * members. They are reserved for documentation (RFC 5737, RFC 3849), so no real host has them.
+ */
 export const LINK_TEST_ADDRESSES = {
   4: { client: '203.0.113.252', server: '203.0.113.253' },
   6: { client: '2001:db8:4846::2', server: '2001:db8:4846::3' },

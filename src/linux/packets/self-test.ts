@@ -34,17 +34,26 @@ import { decodePacket, encodeSegment, type Segment, TcpFlag } from './self-test-
 export const SELF_TEST_TABLE = `${TABLE}_trial`;
 const LET_IN = 'strangers';
 
-/** Chosen to avoid conflicts: IPv4 link-local, and a random IPv6 unique local prefix. */
+/**
+ * The addresses of the test's device and of its synthetic client. To avoid conflicts with real
+ * ones, they are link-local for IPv4, and from a random unique local prefix for IPv6.
+ */
 const ADDRESSES = {
   4: { device: '169.254.72.69', client: '169.254.72.70' },
   6: { device: 'fd68:6f6c:6466:7472::1', client: 'fd68:6f6c:6466:7472::2' },
 } as const;
 
-/** The same priorities as the forwarding table, ahead of other software. */
+/**
+ * The test's NAT chains have the same priorities as those of the real forwarding table, so that
+ * they too run before those of other software.
+ */
 const NAT_PRIORITY = -111;
 const SOURCE_PRIORITY = 99;
 
-/** When the SYN is sent. It is repeated, so that one lost packet does not fail the test. */
+/**
+ * The times, from the start of a test, at which the SYN is sent. It is repeated so that one lost
+ * packet does not fail the test.
+ */
 const SYN_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
 const POLL_EVERY_MS: Millis = 5;
@@ -65,8 +74,8 @@ const PORTS = 10_000;
  */
 const LET_IN_PRIORITY = 90;
 /**
- * If the host has more addresses than this, their list is cached briefly. Otherwise a holder of
- * 1,024 VIPs would read all 1,024 addresses once for each VIP.
+ * If the host has more addresses than this, the list of its addresses is cached briefly. Otherwise
+ * a holder of 1,024 VIPs would read all 1,024 addresses once for each VIP that it tests.
  */
 const SHORT_LIST = 64;
 const REUSE_LIST_MS: Millis = 200;
@@ -144,7 +153,8 @@ class TunSelfTest implements SelfTest {
       const chain = await this.#firewall.chainAgainstSome(vip, port);
       if (chain !== null) return closed(port, `chain ${chain} filters by source`);
       const family = ipFamily(vip) ?? 4;
-      // The synthetic client connects to the device's address, so it misses rules for the VIP.
+      // The synthetic client connects to the test device's address, so firewall rules that name the
+      // VIP do not apply to it. Look for such rules separately.
       const missed = await this.#bypassed(
         { address: vip, port },
         { address: ADDRESSES[family].device, port },
@@ -180,7 +190,10 @@ class TunSelfTest implements SelfTest {
     }).catch((error: unknown) => `cannot run the data-path self-test: ${describeError(error)}`);
   }
 
-  /** How many packets of the arbitrary client the host firewall has accepted. */
+  /**
+   * How many test packets the host firewall has accepted from the synthetic client that stands for
+   * an arbitrary client.
+   */
   #letIn(): number {
     return readCounter(this.#netfilter, 'inet', SELF_TEST_TABLE, LET_IN);
   }
@@ -189,7 +202,8 @@ class TunSelfTest implements SelfTest {
     this.#isClosed = true;
     this.#device?.close();
     deleteTable('inet', SELF_TEST_TABLE);
-    // A test in progress may still be reading a dump or loading the table.
+    // Wait for any test in progress before closing the sockets, because it may still be reading a
+    // dump or loading the table.
     await this.#queue(() => undefined);
     for (const socket of [this.#netfilter, this.#route, this.#ways]) socket.close();
     deleteTable('inet', SELF_TEST_TABLE);
@@ -226,7 +240,8 @@ class TunSelfTest implements SelfTest {
     this.#requireOpen();
     enableForwarding(family, this.#deps.log ?? silentLogger);
     this.#device ??= new SelfTestDevice();
-    // One family at a time, because a host may have disabled the other.
+    // Set up only the address family under test, because the host may have disabled the other
+    // family.
     this.#device.connect(this.#route, ADDRESSES[family].device, ADDRESSES[family].client);
     return this.#device;
   }
@@ -278,9 +293,9 @@ class TunSelfTest implements SelfTest {
   }
 
   /**
-   * Sends `syn` until there is a reply; null on timeout.
+   * Sends `syn`, repeatedly if need be, and returns the reply, or null on timeout.
    *
-   * @param isDone ends the wait early, with the result true
+   * @param isDone checked while waiting. If it returns true, the wait ends and the result is true.
    */
   async #probe(
     device: SelfTestDevice,

@@ -1,6 +1,6 @@
 /**
- * The capabilities that the agent needs and that its unit grants, and a way to run code with only
- * those.
+ * Lists the Linux capabilities that the agent needs and those that its systemd unit grants, and
+ * runs code with only a given set of capabilities.
  */
 import { readFileSync } from 'node:fs';
 import { capget, capset, check } from '../libc.ts';
@@ -22,8 +22,8 @@ const NAMES: readonly string[] = (
 export const EVERY_RIGHT: Rights = new Set(NAMES);
 
 /**
- * The capabilities that the agent needs. Any one in `anyOf` is enough, because before Linux 5.8,
- * CAP_BPF was part of CAP_SYS_ADMIN.
+ * The capabilities that the agent needs. For each entry, any one of the capabilities in `anyOf` is
+ * enough. There are alternatives because, before Linux 5.8, CAP_BPF was part of CAP_SYS_ADMIN.
  */
 const NEEDED: readonly { readonly name: string; readonly anyOf: readonly string[] }[] = [
   { name: 'CAP_NET_ADMIN', anyOf: ['CAP_NET_ADMIN'] },
@@ -88,8 +88,9 @@ export function rightsOfUnit(text: string): Rights {
 }
 
 /**
- * Runs the synchronous `action` with only these capabilities, as far as they are permitted. The
- * restriction applies only to this thread, and not to programs that it starts as root.
+ * Runs the synchronous `action` with only these capabilities in effect. Those that this process is
+ * not permitted to have stay off. The restriction applies only to this thread, and not to programs
+ * that it starts as root.
  */
 export function withRights<T>(rights: Rights, action: () => T): T {
   const restore = takeRights(rights);

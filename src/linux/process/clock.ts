@@ -1,7 +1,8 @@
 /**
- * The kernel's clocks in milliseconds. CLOCK_MONOTONIC_RAW is the agent's time: no time daemon
- * slews it, so that its rate is the hardware's and the lease's bound on rates holds.
- * CLOCK_MONOTONIC is the clock of eBPF programs; only the fence uses it.
+ * Reads the kernel's clocks, in milliseconds. The agent measures time with CLOCK_MONOTONIC_RAW,
+ * whose rate no time daemon adjusts. That matters because the lease is safe only if the members'
+ * clocks run at nearly the same rate. CLOCK_MONOTONIC is the clock that eBPF programs read, and
+ * only the fence uses it.
  */
 import { assert } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -26,7 +27,7 @@ export function monotonicNow(): Millis {
 
 function read(clock: number): Millis {
   assert(clockGetTime(clock, timespec) === 0, 'the kernel has no monotonic clock');
-  // Destructuring would allocate an iterator.
+  // The array is indexed instead of destructured, because destructuring would allocate an iterator.
   const seconds = (timespec[1] ?? 0) * 2 ** 32 + (timespec[0] ?? 0);
   return seconds * 1000 + (timespec[2] ?? 0) / 1e6;
 }

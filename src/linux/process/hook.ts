@@ -8,7 +8,7 @@ import { span } from '../../base/words.ts';
 
 export interface HookCommand {
   readonly command: readonly string[];
-  /** The whole environment, except for `PATH`. */
+  /** The hook's environment variables. It inherits none from this process except `PATH`. */
   readonly env: Readonly<Record<string, string>>;
   readonly timeoutMs: Millis;
 }

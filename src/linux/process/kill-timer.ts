@@ -4,7 +4,10 @@ import type { Millis } from '../../base/clock.ts';
 import { CLOCK_MONOTONIC, SIGKILL } from '../constants.ts';
 import { check } from '../libc.ts';
 
-/** Called by number, because glibc before 2.34 has the wrappers in librt. */
+/**
+ * The system call numbers of timer_create and timer_settime. They are called by number, because
+ * glibc before 2.34 has their wrappers in a separate library, librt.
+ */
 const [TIMER_CREATE, TIMER_SETTIME] = process.arch === 'x64' ? [222, 223] : [107, 110];
 
 /** Returns a function that sets the timer, replacing its previous setting. */

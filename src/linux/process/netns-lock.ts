@@ -1,11 +1,12 @@
 /**
- * One agent per network namespace. The lock is an abstract Unix socket, which is local to the
- * namespace and disappears with its process.
+ * A lock that allows only one agent in each network namespace. It is an abstract Unix socket, which
+ * is local to the namespace and disappears with its process.
  *
- * Any user can bind an abstract name, so a socket counts only if root or the caller's own user owns
- * it. The lock uses the plain name, which older agents use too. If another user has taken that
- * name, the lock adds a random suffix. Each process binds first and then looks for other lock
- * sockets, so of two contenders at least one sees the other.
+ * Any user can bind an abstract name, and could otherwise keep the agent from starting. So a socket
+ * counts as a lock only if root or the caller's own user owns it. The lock normally has a fixed
+ * name, which older agents use too. If another user has taken that name, a random suffix is added.
+ * Each process binds its socket first and then looks for other lock sockets, so if two agents start
+ * at once, at least one sees the other.
  */
 
 import { fchownSync, readFileSync } from 'node:fs';
@@ -42,15 +43,18 @@ export async function isNamespaceLocked(): Promise<boolean> {
 }
 
 async function listen(name: string): Promise<Server> {
-  // Older versions test the lock by connecting.
+  // Accept connections and close them at once, because older versions of Holdfast test for the lock
+  // by connecting to it.
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve, reject) => {
-    // The handler stays: a later failure of accept(2) must not end the agent.
+    // The error handler stays installed after listening has begun. Without it, a later failure of
+    // accept(2) would end the agent.
     server.on('error', reject).listen(`\0${name}`, resolve);
   });
   try {
-    // A lock counts for other users only if root owns the socket. So an agent that is not root
-    // gives the socket to root, which proves that it has CAP_CHOWN.
+    // Processes of other users respect the lock only if root owns the socket. So an agent that does
+    // not run as root makes root the owner. That needs CAP_CHOWN, so an ordinary user cannot fake
+    // it.
     fchownSync(socketDescriptor(server) ?? -1, 0, -1);
   } catch (error) {
     if (errorCode(error) !== 'EPERM') throw error;
@@ -66,7 +70,8 @@ function countLocks(): number {
     ).length;
   } catch (error) {
     if (!(error instanceof KernelError)) throw error;
-    // Without unix_diag the owners are unknown. Count every name rather than risk two agents.
+    // The kernel lacks unix_diag, so the sockets' owners are unknown. Count every socket with the
+    // lock's name as a lock, whoever owns it, rather than risk running two agents.
     const sockets = readFileSync('/proc/thread-self/net/unix', 'latin1');
     return new Set(sockets.match(new RegExp(` @${NAME}.*`, 'g'))).size;
   }

@@ -8,7 +8,10 @@ import { spawnPromptly } from './priority.ts';
 /** linux/prctl.h */
 const PR_SET_PDEATHSIG = 1;
 
-/** systemd's variables are meant for the agent alone. */
+/**
+ * The environment variables that the child does not inherit. systemd sets them for notifications
+ * from the agent itself.
+ */
 const NOT_INHERITED: readonly string[] = ['NOTIFY_SOCKET', 'WATCHDOG_USEC', 'WATCHDOG_PID'];
 /**
  * The same heap flag as in bin/holdfast. With V8's default, garbage fills 30 MB before it is

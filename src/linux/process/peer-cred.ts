@@ -1,6 +1,7 @@
 /**
- * The credentials of a Unix socket's peer. They come from the kernel, so the peer cannot forge
- * them. That includes its groups, which covers users from any directory service.
+ * Reads the user and groups of the process at the other end of a Unix socket. They come from the
+ * kernel, so that process cannot forge them. Because the groups come from the kernel too, this also
+ * works for users of a directory service such as LDAP.
  */
 import { readFileSync } from 'node:fs';
 import type { Server, Socket } from 'node:net';
@@ -39,7 +40,8 @@ export function peerCredentials(fd: number): PeerCredentials {
 
 /** The descriptor of a socket; null once it is closed. */
 export function socketDescriptor(socket: Socket | Server): number | null {
-  // Node keeps it in an undocumented field, stable since its first versions.
+  // Node keeps the descriptor in an undocumented field, which has been stable since its first
+  // versions.
   const { _handle: handle } = socket as { _handle?: { readonly fd?: number } | null };
   const fd = handle?.fd;
   return fd === undefined || fd < 0 ? null : fd;

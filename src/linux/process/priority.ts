@@ -1,14 +1,17 @@
 /**
- * Scheduling priorities. The thread that renews the lease is real-time, and what it starts must not
- * be. `SCHED_RESET_ON_FORK` keeps compiler threads, compaction and child processes at normal
- * priority; only an urgent child is exempt ({@link spawnPromptly}). The file I/O threads, found by
- * name, are raised too: a vote counts only once it is on disk, and on a busy host they would wait
- * much longer for a CPU than for the disk.
+ * Sets the agent's scheduling priorities. The main thread, which renews the lease, gets real-time
+ * priority. The threads and processes that it starts must not inherit that, so
+ * `SCHED_RESET_ON_FORK` keeps compiler threads, compaction and child processes at normal priority.
+ * The exception is a child that is started as urgent ({@link spawnPromptly}).
+ *
+ * The file I/O threads, which are found by name, get real-time priority too. A Raft vote counts
+ * only once they have written it to disk, and on a busy host they would wait much longer for a CPU
+ * than for the disk.
  *
  * V8 must collect garbage on the main thread only ({@link OWN_GARBAGE}). Otherwise the real-time
- * main thread spins while it waits for marking threads that it is starving of CPU. On a busy host,
- * that blocks all normal processes until real-time throttling intervenes, for 0.95 s of every
- * second.
+ * main thread spins while it waits for the collector's threads, and so takes the CPU that they
+ * need. On a busy host, that blocks all normal processes for 0.95 s of every second, which is the
+ * most that the kernel allows real-time threads.
  */
 import { type ChildProcess, type SpawnOptions, type StdioOptions, spawn } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
@@ -23,8 +26,8 @@ const SCHED_OTHER = 0;
 const SCHED_RR = 2;
 const SCHED_RESET_ON_FORK = 0x40000000;
 /**
- * The main thread's real-time priority. It is above all ordinary work, and below the kernel's own
- * threads (50), which carry our frames.
+ * The main thread's real-time priority. It is above all ordinary work, but below the kernel's own
+ * threads (50), which must be able to run in order to send and receive our frames.
  */
 const PRIORITY = 10;
 /**
@@ -34,7 +37,10 @@ const PRIORITY = 10;
 const STANDBY_PRIORITY = PRIORITY + 1;
 /** The file I/O threads run below the main thread. */
 const FILE_PRIORITY = 5;
-/** For an urgent child: above all ordinary work, and below all of the agent's. */
+/**
+ * The priority of a child that is started as urgent. It runs before all ordinary processes, but
+ * after the agent's own real-time threads.
+ */
 const URGENT_PRIORITY = 1;
 /** The highest priority of ordinary threads. */
 const FALLBACK_NICE = -20;
@@ -48,13 +54,15 @@ const OWN_GARBAGE = ['--single-threaded-gc', '--single-threaded'] as const;
 /** What a POSIX shell exits with if it cannot find a command. */
 export const NOT_FOUND_STATUS = 127;
 
-/** What this thread was granted. */
+/**
+ * The raised scheduling policy and priority that this thread has obtained, or null if it has none.
+ */
 let own: { readonly policy: number; readonly priority: number } | null = null;
 
 export interface Denied {
   readonly ok: false;
   readonly reason: string;
-  /** Set where the cause is known. */
+  /** What the operator can do about the denial. Present only if its cause is known. */
   readonly remedy?: string;
 }
 
@@ -79,7 +87,10 @@ export function takeRealTimePriority(): Granted {
   return main;
 }
 
-/** Takes real-time priority, or else the highest nice level. A denial says which one is active. */
+/**
+ * Takes real-time priority. If that is denied, takes the highest priority of ordinary threads (nice
+ * -20) instead, and returns a denial that says which priority is now in effect.
+ */
 export function takeHighestPriority(): Granted {
   const realTime = takeRealTimePriority();
   if (realTime.ok) return realTime;
@@ -108,16 +119,18 @@ export function isRealTime(): boolean {
 }
 
 /**
- * Raises the nice level of a helper process that must be punctual, but must never delay the agent.
- * Returns false if that is denied.
+ * Gives a helper process a higher priority than ordinary processes, by lowering its nice value. It
+ * is for helpers that must be punctual, but must never delay the agent. Returns false if that is
+ * denied.
  */
 export function takeRaisedPriority(): boolean {
   return renice(process.pid, HELPER_NICE);
 }
 
 /**
- * Lets the processes that `start` spawns inherit this thread's priority. A real-time thread that
- * blocks on an ordinary child would wait for everything else on a busy host.
+ * Lets the processes that `start` spawns inherit this thread's priority. Use it when this thread
+ * blocks until the child ends. On a busy host, a child of normal priority would wait behind all
+ * other processes, and this real-time thread would wait with it.
  */
 export function withInheritedPriority<T>(start: () => T): T {
   if (own === null) return start();
@@ -134,14 +147,17 @@ export function withInheritedPriority<T>(start: () => T): T {
 export type Stdio = Extract<StdioOptions, readonly unknown[]>;
 
 /**
- * Starts a child that runs at normal priority. `spawn` blocks until the child has called exec, so
- * up to then the child has this thread's priority. The child is therefore a shell, which waits
- * until this thread has lowered its priority, and only then runs `program`. A program that ran at
- * once would keep this thread off its CPU for a whole time slice of 100 ms.
+ * Starts a child that runs at normal priority, without making this thread wait for it to get a CPU.
  *
- * With `isUrgent`, the child stays ahead of ordinary work, and this thread can preempt it.
+ * `spawn` blocks until the child has called exec, so the child inherits this thread's priority to
+ * get that far quickly. If `program` then ran at that priority, it would keep this thread off its
+ * CPU for a whole time slice of 100 ms. So the child starts as a shell that waits. This thread
+ * lowers the shell's priority, and only then lets it run `program`.
  *
- * The child may report a missing `program` by the shell's {@link NOT_FOUND_STATUS}.
+ * With `isUrgent`, the child's priority is lowered less: it still runs before ordinary processes,
+ * but this thread can preempt it.
+ *
+ * Because of the shell, a missing `program` may show as the exit status {@link NOT_FOUND_STATUS}.
  */
 export function spawnPromptly(
   program: string,
@@ -170,12 +186,14 @@ function demote(pid: number): void {
   try {
     setPriority(pid, 0);
   } catch {
-    // It has ended, or the agent itself was started with a higher nice level.
+    // The child has already exited, or its priority may not be set because the agent itself was
+    // started with a higher nice value.
   }
 }
 
 function renice(thread: number, nice: number): boolean {
-  // The flag also keeps children from inheriting a negative nice level.
+  // SCHED_RESET_ON_FORK is set for an ordinary thread too, because it also keeps children from
+  // inheriting a negative nice value.
   if (setScheduler(thread, SCHED_OTHER | SCHED_RESET_ON_FORK, Int32Array.of(0)) !== 0) return false;
   try {
     setPriority(thread, nice);
@@ -191,7 +209,10 @@ function raise(thread: number, priority: number): Granted {
   return granted(result, 'real-time priority');
 }
 
-/** The kernel returns the same EPERM for every cause, so they are ruled out one by one. */
+/**
+ * Finds out why real-time priority was denied. The kernel returns the same EPERM for every cause,
+ * so the possible causes are tested one by one.
+ */
 function explainDenial(): Denied {
   const denied = (cause: string, remedy: string): Denied => {
     return { ok: false, reason: `no real-time priority: ${cause}`, remedy };
@@ -217,7 +238,8 @@ function explainDenial(): Denied {
   const cgroups = readProc('cgroup');
   const v1 = /^\d+:(?:\w+,)*cpu(?:,\w+)*:(.*)$/m.exec(cgroups)?.[1];
   const cgroup = v1 ?? /^0::(.*)$/m.exec(cgroups)?.[1] ?? '/';
-  // The kubelet creates a new cgroup for each pod, so no setting would last.
+  // In a pod, do not advise giving the cgroup a real-time budget. The kubelet creates a new cgroup
+  // for each pod, so that setting would not last.
   if (cgroup.includes('kubepods')) {
     const remedy = 'this matters only if VIPs flap under CPU load; then raise the CPU request';
     return denied('this kernel gives pods no real-time budget (CONFIG_RT_GROUP_SCHED)', remedy);
@@ -230,7 +252,9 @@ function explainDenial(): Denied {
   );
 }
 
-/** Empty where the kernel was built without that file. */
+/**
+ * Reads a file in /proc/self. Returns an empty string if the kernel was built without that file.
+ */
 function readProc(name: string): string {
   const path = `/proc/self/${name}`;
   return existsSync(path) ? readFileSync(path, 'utf8') : '';
@@ -247,7 +271,7 @@ export function takeNormalPriority(): Granted {
   own = null;
   for (const thread of readdirSync('/proc/self/task')) {
     const result = setScheduler(Number(thread), SCHED_OTHER, Int32Array.of(0));
-    // A thread may end before its turn comes.
+    // ESRCH means that the thread has ended since the threads were listed.
     if (result !== 0 && lastErrno() === Errno.ESRCH) continue;
     const answer = granted(result, 'normal priority');
     if (!answer.ok) return answer;

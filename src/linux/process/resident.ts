@@ -1,7 +1,8 @@
 /**
- * Releases memory that only startup needed. Node.js touches about 30 MB of its executable while
- * starting, and only a fifth of that later. Those pages stay resident until memory is short. After
- * they are released, the needed ones return from the page cache without disk I/O.
+ * Releases memory that only startup needed. Node.js reads about 30 MB of its executable while
+ * starting, and uses only a fifth of that later. The kernel would keep all those pages in the
+ * process's resident memory until memory is short. Releasing them is cheap, because any page that
+ * is needed again comes from the page cache, without disk I/O.
  */
 import { readFileSync } from 'node:fs';
 import { adviseMemory } from '../libc.ts';

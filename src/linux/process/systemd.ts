@@ -20,13 +20,14 @@ export interface SystemdNotifier {
   stopping(): void;
   /** One line for `systemctl status`. */
   status(text: string): void;
-  /** The agent is alive; due before WatchdogSec has passed. */
+  /** Tells systemd that the agent is alive. It must be called at least once in each WatchdogSec. */
   watchdog(): void;
 }
 
 /**
  * @param path the value of NOTIFY_SOCKET, or undefined outside systemd
- * @param watchdogFile created at each keep-alive, for the liveness probe of a pod
+ * @param watchdogFile a file that is written at each call of `watchdog`, so that a pod's liveness
+ *   probe can see that the agent is alive
  */
 export function createNotifier(path: string | undefined, watchdogFile?: string): SystemdNotifier {
   const address = path === undefined ? null : unixAddress(path);

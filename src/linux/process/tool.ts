@@ -16,7 +16,10 @@ export interface ToolOptions {
   readonly keep?: 'first' | 'last';
 }
 
-/** A busy host, or a very large ruleset, costs nft(8) seconds. */
+/**
+ * The default time limit. It is long because nft(8) can take seconds on a busy host or with a very
+ * large ruleset.
+ */
 const TIMEOUT_MS = 15_000;
 const MAX_BYTES = 64 * 1024 * 1024;
 const MAX_COMPLAINT = 64 * 1024;
@@ -34,7 +37,8 @@ export async function runTool(
     child.on('error', (error) => resolve({ code: null, error }));
     child.on('close', (code) => resolve({ code }));
   });
-  // It may exit before reading all input. Its exit status reports why.
+  // Ignore write errors, which occur if the program exits before it has read all its input. Its
+  // exit status then reports the failure.
   child.stdin.on('error', () => undefined);
   child.stdin.end(input);
   const complaint = bounded(child.stderr, MAX_COMPLAINT, 'last');

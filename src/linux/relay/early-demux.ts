@@ -11,7 +11,7 @@ import { release } from 'node:os';
 import type { Logger } from '../../base/log.ts';
 import { changeSetting, readSetting } from '../host/sysctls.ts';
 
-/** Also applies to IPv6. */
+/** Despite `ipv4` in its name, this sysctl also applies to IPv6. */
 const SETTING = 'net/ipv4/tcp_early_demux';
 
 export function disableBrokenEarlyDemux(log: Logger): void {

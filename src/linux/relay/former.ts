@@ -1,7 +1,8 @@
 /**
- * Reads what a previous agent's relay serves from its rules, which outlive it. The next agent's
- * fence admits that traffic from the start, so the local backend's connections do not stall until
- * the cluster state is loaded.
+ * Finds out which frontends and members the previous agent's `relay` data path served, by reading
+ * the nftables rules that it left. A starting agent needs this so that its fence lets that traffic
+ * pass from the beginning. Otherwise the relayed connections to this host's backend would stall
+ * until the agent has loaded the cluster state.
  */
 import { spawnSync } from 'node:child_process';
 import type { Relayed } from '../fence/host-fence.ts';

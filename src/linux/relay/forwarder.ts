@@ -43,14 +43,15 @@ export type OrdersOf = (members: readonly OrderedMember[], slots: number) => Ord
 export interface RelayDeps {
   readonly log: Logger;
   /**
-   * The eBPF fence's map, which holds the lease's deadline; or the reason why there is no such map.
+   * The eBPF fence's map, from which the relay's program reads the lease's deadline. If there is no
+   * such map, this gives the reason instead.
    */
   readonly cells: Fd | { readonly problem: string };
   readonly slots: SlotsOf;
   /** Maintains the relay's table; by default in this process. */
   readonly rules?: Forwarder;
   readonly orders: OrdersOf;
-  /** Whether this host has a VIP's link, and may hold it. */
+  /** Whether this host is on the VIP's link, and so could become its holder. */
   readonly carries: (vip: string) => boolean;
 }
 
@@ -70,20 +71,26 @@ export class RelayForwarder implements Forwarder {
   #relay: Relay | { readonly problem: string } | null = null;
   /** The latest plan of each frontend, including frontends that moved to another data path. */
   #plans: ReadonlyMap<string, HostedPlan> = new Map();
-  /** Frontends that the program has been configured with. */
+  /** The frontends that have been written to the eBPF program's maps. */
   #declared: ReadonlySet<string> = new Set();
   /** Frontends whose new connections are relayed. */
   #active: ReadonlySet<string> = new Set();
   /** Frontends whose new connections the installed rules reset. */
   #refusing: ReadonlySet<string> = new Set();
-  /** Frontends that may have connections on another data path. */
+  /**
+   * The frontends that may still have open connections on another data path, besides their relayed
+   * ones.
+   */
   readonly #mixed = new Set<string>();
-  /** Since when the address of a local backend has been missing from this host. */
+  /**
+   * For each local backend's address that is missing from this host, the time at which it went
+   * missing.
+   */
   #missingSince: ReadonlyMap<string, Millis> = new Map();
   #isFirst = true;
   /**
-   * The computed orders, by member list. They are cached because computing those of one list takes
-   * about as long as the interval between two Raft heartbeats.
+   * The computed orders, cached by member list. Computing the orders for one list blocks the thread
+   * for about one Raft heartbeat interval, so repeating it could delay heartbeats.
    */
   #orders: ReadonlyMap<string, Orders> = new Map();
 
@@ -116,12 +123,14 @@ export class RelayForwarder implements Forwarder {
     const takesOver = this.#isFirst && tableExists('inet', RELAY_TABLE);
     const hasRules = takesOver || [...wanted.keys()].every((key) => this.#declared.has(key));
     this.#plans = wanted;
-    // The program may be configured only once there are rules that deliver its packets. A previous
-    // agent's rules will do. In that case the program is configured first, because the previous
-    // agent's program cannot see this agent's lease and must be replaced early.
+    // The eBPF program may be configured only once there are nftables rules that deliver the
+    // packets which it accepts. If a previous agent has left such rules, the program is configured
+    // before the rules are updated. That is urgent, because the previous agent's program cannot see
+    // this agent's lease.
     if (takesOver) await this.#adoptRemapped(relay);
     if (hasRules) await this.#declare(relay);
-    // The previous program may have accepted more connections during the first listing.
+    // List the connections a second time, because the previous agent's program was still running
+    // during the first listing, and may have accepted more.
     if (takesOver) await this.#adoptRemapped(relay);
     this.#isFirst = false;
     await this.#setRules();
@@ -137,10 +146,13 @@ export class RelayForwarder implements Forwarder {
   }
 
   /**
-   * Called when the agent of the member at `address` is lost. For frontends that have moved to
-   * another data path, this stops offering packets to that member, because its next agent will not
-   * relay them. The member would drop the packets that it should return, as a dead host does, and
-   * their clients would never be reset. Returns whether any plan changed.
+   * Called when contact with the agent of the member at `address` is lost. Returns whether any plan
+   * changed.
+   *
+   * This matters for frontends that have moved to another data path, but still have relayed
+   * connections. The member's next agent will not relay those frontends, so the member would drop
+   * their packets instead of returning them, and the clients would hang without a reset. So this
+   * host stops offering those frontends' packets to that member.
    */
   agentLost(address: string): boolean {
     const isLost = (member: RelayMember): boolean => member.alive && member.address === address;
@@ -171,7 +183,10 @@ export class RelayForwarder implements Forwarder {
     return new Set(this.#missingSince.keys());
   }
 
-  /** Removes a previous agent's program and rules without allocating maps. */
+  /**
+   * Removes the eBPF program and nftables rules that a previous agent has left. It does so without
+   * loading the relay, which would allocate eBPF maps that this agent does not need.
+   */
   async #removeLeftovers(): Promise<void> {
     if (typeof this.#deps.cells !== 'number') return;
     for (const index of linksWithProgram(this.#route, RELAY_FILTER)) {
@@ -193,8 +208,10 @@ export class RelayForwarder implements Forwarder {
   }
 
   /**
-   * Rebuilds the map `remapped` from conntrack, because the previous program's map is lost. It
-   * lists the local backend's connections whose source port conntrack has changed.
+   * Rebuilds the eBPF map `remapped` from conntrack after this agent has taken over, because the
+   * contents of the previous agent's map are lost. That map lists the connections to this host's
+   * backend whose source port conntrack has changed, which the program cannot find by their
+   * sockets.
    */
   async #adoptRemapped(relay: Relay): Promise<void> {
     await this.#visitConnections(this.#plans, ({ client, to, answers, returnsTo, state }) => {
@@ -205,9 +222,9 @@ export class RelayForwarder implements Forwarder {
   }
 
   /**
-   * For frontends that have just switched to the relay, finds the connections that another data
-   * path has opened, and tells the program to leave them to that path. The program itself records
-   * those that open during this search.
+   * For frontends that have just switched to the relay, finds the connections that their previous
+   * data path has opened, and tells the eBPF program to leave those to that path. Connections that
+   * open during this search are not missed, because the program records them itself.
    */
   async #findOthers(relay: Relay, newly: ReadonlySet<string>): Promise<void> {
     const plans = new Map([...this.#plans].filter(([key]) => newly.has(key)));
@@ -219,8 +236,9 @@ export class RelayForwarder implements Forwarder {
         relay.leave(plan, client);
         this.#mixed.add(keyOf(plan));
       } else if (returnsTo.port !== client.port) {
-        // This connection is to the local backend, but with a changed source port, so the program
-        // must be told of it. It finds the local backend's other connections by their sockets.
+        // This connection goes to this host's backend. The eBPF program normally recognizes such a
+        // connection by looking up its socket. That fails here because conntrack has changed the
+        // source port, so the program must be told of the connection.
         relay.adopt(plan, client);
       }
     });
@@ -282,8 +300,9 @@ export class RelayForwarder implements Forwarder {
     const { address, port, scheduler, relay } = plan;
     const { own, former, ownFirst } = relay;
     const key = keyOf(plan);
-    // When the local backend has just recovered, the installed nftables rules may still reset new
-    // connections. Until they are updated, new clients go to the next member.
+    // This host's backend may have just recovered while the installed nftables rules still reset
+    // new connections. Until the rules are updated, flag this member as taking no new connections,
+    // so that those go to the next member instead of being reset.
     const members = this.#refusing.has(key)
       ? relay.members.map((each) => (each === own ? { ...each, fresh: false } : each))
       : relay.members;
@@ -294,8 +313,8 @@ export class RelayForwarder implements Forwarder {
       (isActive ? FrontendFlag.active : 0) |
       (this.#mixed.has(key) ? FrontendFlag.mixed : 0);
     const server = own && { place: relay.members.indexOf(own), port: own.port, former };
-    // Once a frontend has left the relay, this plan's `allowedSources` are no longer updated, so
-    // they are not enforced here.
+    // Once a frontend has moved to another data path, the `allowedSources` in its relay plan are no
+    // longer updated. They may be out of date, so the eBPF program does not enforce them.
     const allowedSources = plan.isRetired === true ? undefined : plan.allowedSources;
     return { address, port, members, orders, own: server, flags, allowedSources };
   }
@@ -311,7 +330,10 @@ export class RelayForwarder implements Forwarder {
     return this.#rules.endIdle(...idle);
   }
 
-  /** Relayed connections survive the release of a VIP; those on other data paths do not. */
+  /**
+   * Called when a VIP has left this host. Its relayed connections survive that, so only the
+   * connections that other data paths opened are ended.
+   */
   async release(address: string): Promise<number> {
     for (const [key, plan] of this.#plans) {
       if (plan.address !== address) continue;
@@ -349,7 +371,10 @@ export class RelayForwarder implements Forwarder {
     return this.#loaded?.handshakes.details(frontend) ?? { unanswered: [], answered: [] };
   }
 
-  /** Leaves the program and rules installed for the local backend's connections. */
+  /**
+   * Stops using the relay. The eBPF program and the nftables rules stay installed, so that the
+   * existing connections to this host's backend continue.
+   */
   retire(): Promise<void> {
     return this.set([]);
   }
@@ -405,9 +430,10 @@ function hostedOn(
 }
 
 /**
- * The plan for a frontend that has left the relay, or whose agent is stopping. It keeps relaying
- * existing connections, and accepting packets from other members. Refused connections are no longer
- * retried on another backend, because no agent may be left to notice that all backends refuse.
+ * The plan for a frontend that has moved to another data path, or whose agent is stopping. With
+ * this plan, the host keeps relaying existing connections and accepting packets from other members.
+ * It stops retrying refused connections on another backend. If all backends refused and no agent
+ * were left to notice, clients would otherwise keep retrying instead of being refused.
  */
 function abandoned(plan: HostedPlan): HostedPlan {
   return { ...plan, isRetired: true, retries: false, relay: { ...plan.relay, leads: false } };
