@@ -157,8 +157,7 @@ function holderText({ holder, ecmp }: VipStatus): string {
 }
 
 /**
- * Lists the members that have probed the VIP. Those that could not reach it are marked in capital
- * letters.
+ * Lists the members that have probed the VIP. One that could not reach it is shown as `NOT name`.
  */
 function reachedBy({ observedBy }: VipStatus): string {
   const all = Object.entries(observedBy);

@@ -68,8 +68,8 @@ export class Duties implements LeaseSink {
   }
 
   /**
-   * Starts following the node's changes. `node` must have been created with this object as its
-   * `sink`, the receiver of its lease updates.
+   * Starts following the node's changes. The node must already pass its lease updates to this
+   * object, through the `sink` that it was created with.
    */
   attach(node: ClusterNode): void {
     this.#node = node;

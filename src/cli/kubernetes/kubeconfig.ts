@@ -15,8 +15,8 @@ export const kubeconfigFlag = [
 ] as const;
 
 /**
- * Prefers the kubeconfig of the distribution that is installed on this host to ~/.kube/config,
- * whose current context may point at any cluster.
+ * Uses `$KUBECONFIG` if it is set. Otherwise it prefers the kubeconfig of a distribution that is
+ * installed on this host to ~/.kube/config, whose current context may point at any cluster.
  */
 export function findKubeconfig(
   { environment, terminal }: Pick<Context, 'environment' | 'terminal'>,

@@ -23,9 +23,9 @@ import type { ClusterState } from '../state/state.ts';
  */
 const DISPUTE_MS: Millis = 3_000;
 /**
- * A notice from a leader that runs Holdfast 0.10.0 lists no backers. A speaker obeys such a notice
- * once it has followed no other leader for this long. That is enough time for the other voters to
- * elect one, if they are running.
+ * A notice from a leader that runs Holdfast 0.10.0 lists no backers. A speaker that knows several
+ * voters obeys such a notice only once it has followed no other leader for this long. That is
+ * enough time for the other voters to elect one, if they are running.
  */
 const PATIENCE_MS: Millis = 5_000;
 
