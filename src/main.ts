@@ -7,11 +7,13 @@ import { run } from './cli/run.ts';
 import { systemTerminal } from './cli-common/terminal.ts';
 import { readEnvironment } from './config/env.ts';
 
-// Replace the process title early, because the command line may contain a token.
+// Replace the process title early, because the command line may contain a token, which other users
+// could read with `ps`.
 const args = process.argv.slice(2);
 process.title = `holdfast ${args[0] ?? ''}`.trim();
 
-// Keys, tokens and the log must be private, whichever code creates the file.
+// Make every new file private by default. Keys, tokens and the log are then protected, whichever
+// code creates their files.
 process.umask(0o077);
 
 const clock = systemClock();

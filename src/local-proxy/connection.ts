@@ -1,7 +1,8 @@
 /**
- * Proxies one client connection to an API server, without changing the bytes. Client data is
- * buffered until a server responds, and replayed to the next server if that one times out or
- * closes. Only a TLS ClientHello is replayed, because it has no side effects.
+ * Proxies one client connection to an API server, without changing the bytes. The client's data is
+ * kept until a server responds. If a server times out or closes the connection instead, the data is
+ * sent again to the next server. That is done only if the data is a TLS ClientHello, which has no
+ * side effects and so is safe to repeat.
  */
 import { connect, type Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -14,7 +15,8 @@ import type { KnownServer, ServerPool } from './server-pool.ts';
 const CONNECT_MS: Millis = 1_000;
 /**
  * How long to wait for a server's first bytes before trying the next server. It is generous,
- * because a busy server is slow to handshake. The last server has no time limit.
+ * because a busy server is slow to handshake. The last server to be tried has no time limit,
+ * because there is no other left.
  */
 const GREET_MS: Millis = 3_000;
 /** The most client data that is kept for a replay. A ClientHello is much smaller. */
@@ -33,11 +35,14 @@ export interface ConnectionDeps {
   readonly pool: ServerPool;
   /** Sets the TCP timeouts that detect a dead peer. */
   readonly tune: (socket: Socket) => void;
-  /** The server did not accept a connection, or did not respond on it. */
+  /** Called when a server did not accept a connection, or did not respond on it. */
   readonly onFailure: (server: KnownServer) => void;
 }
 
-/** Connects the paused `client` to the first server that responds; false if none does. */
+/**
+ * Connects `client`, which must be paused, to the first server that responds. Resolves with false
+ * if none does.
+ */
 export async function lead(client: Socket, deps: ConnectionDeps): Promise<boolean> {
   const candidates = deps.pool.candidates();
   const held: Buffer[] = [];
@@ -65,7 +70,10 @@ interface AttemptDeps extends ConnectionDeps {
 }
 
 class Attempt {
-  /** Whether the client needs no other server. */
+  /**
+   * Resolves with true if this attempt has dealt with the client, and with false if the next server
+   * must be tried.
+   */
   readonly outcome: Promise<boolean>;
   readonly #deps: AttemptDeps;
   readonly #upstream: Socket;
@@ -116,7 +124,11 @@ class Attempt {
     this.#join();
   };
 
-  /** The server closed without data. Try the next one, unless the client has sent nothing yet. */
+  /**
+   * The server has closed the connection without sending anything. If the client has sent data,
+   * that is a failure, and the next server is tried. If the client has sent nothing yet, the close
+   * is passed on to it.
+   */
   readonly #ended = (): void => {
     if (this.#deps.held.length > 0) this.#fail();
     else this.#join();
@@ -138,20 +150,22 @@ class Attempt {
     const upstream = this.#upstream;
     server.failed = false;
     const reset = (): void => {
-      // A socket that is being shut down cannot be reset.
+      // A socket that is already being shut down cannot send a reset, so it is only destroyed.
       if (client.writableEnded) client.destroy();
       else client.resetAndDestroy();
     };
     server.established.add(reset);
     client.once('close', () => server.established.delete(reset));
-    // `pipe` does not propagate an end that occurred before it was called.
+    // If either side has already ended its stream, pass that on by hand. `pipe` does not propagate
+    // an end that occurred before it was called.
     if (client.readableEnded) upstream.end();
     else client.pipe(upstream);
     if (upstream.readableEnded) client.end();
     else upstream.pipe(client);
     upstream.on('error', () => client.resetAndDestroy());
     client.on('error', () => upstream.resetAndDestroy());
-    // Handles a close that was not a graceful shutdown of both directions.
+    // If the client's socket closes before both directions to the server have been shut down in
+    // order, destroy the connection to the server.
     client.once('close', () => {
       if (!upstream.writableEnded || !upstream.readableEnded) upstream.destroy();
     });

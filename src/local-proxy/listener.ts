@@ -1,6 +1,8 @@
 /**
- * The core of `holdfast local run`: serves each port on loopback from a cached list of API servers,
- * and periodically refreshes that list from the members. It starts and runs without any member.
+ * The core of `holdfast local run`, a proxy that lets a host reach the Kubernetes API servers
+ * through loopback. It forwards each port to the servers in a cached list, and periodically
+ * refreshes that list from the Holdfast members. Because the list is cached, the proxy starts and
+ * runs even if no member can be reached.
  */
 import type { Server, Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
@@ -21,7 +23,10 @@ import type { LocalStatus } from './status.ts';
  * answered pushes changes, unless it runs an older version.
  */
 const ASK_EVERY_MS: Millis = 60_000;
-/** Rate-limits the refreshes that failed client connections trigger. */
+/**
+ * A client connection that reaches no server makes the proxy ask for a new list, but at most this
+ * often.
+ */
 const ASK_AT_MOST_EVERY_MS: Millis = 10_000;
 /**
  * When the member that pushes changes goes away, this host asks again after a random delay up to
@@ -155,7 +160,8 @@ export class Listener {
     const onFailure = (server: KnownServer): void => this.#failed(server);
     void lead(client, { clock, pool, tune, onFailure }).then((isServed) => {
       if (isServed) return;
-      // No server responded. All known ones may have been replaced, so ask for a new list.
+      // No server responded. The cluster may have replaced all the servers that we know, so ask the
+      // members for a new list.
       if (clock.now() - this.#askedAt >= ASK_AT_MOST_EVERY_MS) this.refresh();
     });
   }
@@ -167,7 +173,10 @@ export class Listener {
     this.#probeLater();
   }
 
-  /** Probes only the failed servers. Client traffic reveals failures of the others. */
+  /**
+   * Schedules a probe of the servers that have failed, to find out when they recover. Working
+   * servers are not probed, because client connections reveal when one of them fails.
+   */
   #probeLater(): void {
     if (this.#nextProbe !== null || this.#isClosed) return;
     const { clock, log } = this.#ports;
@@ -235,9 +244,10 @@ export class Listener {
   }
 
   /**
-   * Resets, in batches, the connections to the servers that the list marks as `resetting`, because
-   * they have stayed broken. Only a list that has just come from a member starts this, because the
-   * marks in a stored list may be outdated.
+   * Resets, in batches, the connections to servers that have been broken for a while, so that their
+   * clients reconnect to working ones. The members flag such servers as `resetting` in their list.
+   * This is done only for a list that has just come from a member, because the flags in a list from
+   * disk may be outdated.
    */
   #resetBroken(): void {
     const { clock, log } = this.#ports;

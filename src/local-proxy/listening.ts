@@ -3,12 +3,15 @@ import { createServer, type ListenOptions, type Server, type Socket } from 'node
 import { errorCode, OperatingError } from '../base/errors.ts';
 
 /**
- * The limit for each port. A host typically has a few dozen connections, and each uses two file
- * descriptors.
+ * The most connections that each port accepts at once. A host typically has only a few dozen, and
+ * each uses two file descriptors.
  */
 const MAX_CONNECTIONS = 1_000;
 
-/** Queues clients while this process is starved of CPU. The kernel caps it at somaxconn. */
+/**
+ * How many clients may wait to be accepted. It is large, so that none is turned away while this
+ * process gets no CPU time. The kernel caps it at somaxconn.
+ */
 const BACKLOG = 4_096;
 
 /** @throws OperatingError `port-in-use`, `listen-failed` */
@@ -23,7 +26,8 @@ export async function listenAt(
     server.once('error', (error) => reject(failure(where, error)));
     server.listen({ ...where, backlog: BACKLOG }, () => resolve());
   });
-  // A failed accept affects only that connection.
+  // From here on, an error means that accepting one connection has failed. Ignore it, so that the
+  // server keeps listening.
   server.on('error', () => undefined);
   return server;
 }

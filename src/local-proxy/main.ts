@@ -1,7 +1,8 @@
 /**
- * A separate entry point for `holdfast local run [--data-dir DIR]`. If the local proxy were bundled
- * with the other commands, it would need twice the memory. The launcher, bin/holdfast, uses this
- * entry point only for exactly these arguments.
+ * A separate entry point for `holdfast local run [--data-dir DIR]`. It exists to save memory:
+ * bundled with the other commands, the local proxy would need twice as much. The launcher,
+ * bin/holdfast, uses this entry point only for exactly that command line, and the main entry point
+ * for any other.
  */
 import { describeError } from '../base/errors.ts';
 import { readEnvironment } from '../config/env.ts';

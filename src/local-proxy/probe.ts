@@ -1,6 +1,7 @@
 /**
- * Checks whether an API server responds. The probe is not a valid request: a live TLS server
- * rejects it immediately, while a hung one stays silent although its kernel accepts connections.
+ * Checks whether an API server responds. Opening a connection would prove nothing, because the
+ * kernel accepts connections even for a hung server. So the probe also sends bytes that are not a
+ * valid request. A live TLS server rejects them immediately, while a hung one stays silent.
  */
 import type { Socket } from 'node:net';
 import type { Clock, Millis } from '../base/clock.ts';

@@ -12,7 +12,10 @@ import { Listener } from './listener.ts';
 import { listenAt } from './listening.ts';
 import { readServers, readSettings, writeWhole } from './settings.ts';
 
-/** A server that sends no TCP ACK for this long is dead; a busy one still acknowledges. */
+/**
+ * A connection is closed if its server sends no TCP ACK for this long. Such a server is dead,
+ * because the kernel of a server that is only busy still acknowledges.
+ */
 const SILENCE_MS: Millis = 15_000;
 /**
  * How often the program's unused pages are returned to the kernel, which costs almost nothing. The
@@ -22,10 +25,11 @@ const RELEASE_EVERY_MS: Millis = 60_000;
 const FIRST_RELEASE_MS: Millis = 5_000;
 
 /**
- * Resolves when SIGTERM or SIGINT has ended it; SIGHUP triggers a refresh.
+ * Runs the local proxy, and resolves when SIGTERM or SIGINT has ended it. SIGHUP makes it ask the
+ * members for a new list of servers.
  *
  * @param notifySocket the socket for readiness notifications to systemd
- * @throws OperatingError of the settings, and `port-in-use`, `listen-failed`
+ * @throws OperatingError if the settings cannot be read, and `port-in-use`, `listen-failed`
  */
 export async function runLocal(paths: LocalPaths, notifySocket: string | null): Promise<void> {
   const settings = await readSettings(paths);
@@ -38,8 +42,9 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
       caHash = servers.caHash;
       log(clock, 'info', 'local.ca-changed', { caHash });
     }
-    // A CA hash that differs from the configured one is stored with the server list, because the
-    // running service cannot write its settings file.
+    // If the hash of the cluster's CA now differs from the one in the settings, it must be
+    // remembered. The running service cannot write its settings file, so the hash is stored with
+    // the server list.
     return caHash === settings.caHash ? servers : { ...servers, caHash };
   };
   const listener = new Listener(settings, stored, {
@@ -84,7 +89,8 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   notifier?.stopping();
   stopReleasing();
   discovery.close();
-  // Remove the VIP redirect before the listener closes.
+  // Remove the rules that redirect the VIPs to the listener before it closes. Otherwise this host's
+  // connections to the VIPs would be refused.
   await listener.unsubscribe();
   if (settings.catchVip) await releaseVips().catch(() => undefined);
   await listener.close();

@@ -1,6 +1,6 @@
 /**
- * The API servers of one port, in order of preference: responsive and ready servers first, then by
- * fewest connections.
+ * Tracks the API servers of one port, and ranks them for new connections. Servers that respond and
+ * are ready come first. Among equals, the one with the fewest connections comes first.
  */
 import type { Prng } from '../base/prng.ts';
 import type { ApiServer } from '../cluster/api-servers.ts';
@@ -16,7 +16,10 @@ export interface KnownServer {
   failed: boolean;
   /** Established and pending connections. */
   open: number;
-  /** Breaks ties: the least recently used server comes first. */
+  /**
+   * A sequence number of the server's last use. If servers are otherwise equal, the least recently
+   * used one comes first.
+   */
   turn: number;
 }
 
@@ -63,8 +66,9 @@ export class ServerPool {
   }
 
   /**
-   * The reset functions of the connections to the servers that `verdicts` marks as `resetting`.
-   * Empty unless this host can reach a ready server, to which the clients could reconnect.
+   * Returns a reset function for each connection to a server that the members have flagged as
+   * `resetting` in `verdicts`, because it has stayed broken. The result is empty unless this host
+   * can reach a ready server, since the clients would otherwise have nowhere to reconnect.
    */
   toReset(verdicts: readonly ApiServer[]): readonly (() => void)[] {
     if (!this.#servers.some(({ ready, failed }) => ready && !failed)) return [];
@@ -76,7 +80,10 @@ export class ServerPool {
       .flatMap(({ established }) => [...established]);
   }
 
-  /** Counts a connection attempt, so that concurrent connections are spread too. */
+  /**
+   * Counts a connection to the server as soon as it is attempted. Otherwise connections that begin
+   * at the same time would all choose the same server.
+   */
   use(server: KnownServer): void {
     server.open++;
     server.turn = this.#turns++;

@@ -16,7 +16,7 @@ export interface LocalSettings {
   readonly caHash: string;
   /** The VIP's ports that the local proxy serves, each under the same number on loopback. */
   readonly ports: readonly number[];
-  /** Also redirects this host's connections to the VIP to the listener. */
+  /** Whether this host's connections to the VIP are also redirected to the local proxy. */
   readonly catchVip: boolean;
 }
 

@@ -12,9 +12,9 @@ export interface LocalStatus {
     readonly servers: readonly {
       readonly address: string;
       readonly port: number;
-      /** The result of a fresh probe. */
+      /** Whether the server has answered a probe that was sent for this status. */
       readonly answers: boolean;
-      /** As reported by the member that sent the list. */
+      /** Whether the server is ready, according to the member that sent the list. */
       readonly ready: boolean;
       readonly draining: boolean;
       readonly connections: number;
@@ -22,10 +22,13 @@ export interface LocalStatus {
   }[];
   /** Connections of this host to the VIPs are redirected to the listener. */
   readonly catchesVip: boolean;
-  /** When the list was last received, in RFC 3339; null if not since startup. */
+  /**
+   * When a member last sent the list of servers, in RFC 3339. Null if none has since this process
+   * started.
+   */
   readonly toldAt: string | null;
   readonly problems: readonly string[];
-  /** The pinned cluster CA. */
+  /** The hash of the cluster CA that this host trusts. */
   readonly caHash?: string;
 }
 

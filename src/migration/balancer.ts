@@ -26,12 +26,18 @@ export interface OldCheck {
   readonly timeoutMs?: number;
   /** The port to check. If it is absent, each server is checked on its own port. */
   readonly port?: number;
-  /** Whether probes start with a PROXY header; absent if the frontend sends none. */
+  /**
+   * Whether health checks start with a PROXY protocol header. Absent if the frontend does not use
+   * that protocol at all.
+   */
   readonly proxyProtocol?: boolean;
 }
 
 export interface Listener {
-  /** Null if it listens on every address of the host that belongs to one of `families`. */
+  /**
+   * The address to listen on. It is null for a wildcard, which listens on all of the host's
+   * addresses in `families`.
+   */
   readonly address: string | null;
   readonly families: readonly IpFamily[];
   readonly port: number;
@@ -54,10 +60,15 @@ export interface OldFrontend extends Place, Listener {
 
 export type Directive = Place & Pick<Remark, 'what'>;
 
-/** A frontend that forwards traffic and that only the old load balancer can serve. */
+/**
+ * A frontend of the old load balancer that forwards traffic, but that Holdfast cannot take over.
+ */
 export interface Unmigrated extends Place {
   readonly label: string;
-  /** Null for a listener whose address or port is unknown. */
+  /**
+   * The addresses and ports on which the frontend listens. An entry is null if its address or port
+   * is unknown.
+   */
   readonly listeners: readonly (Listener | null)[];
 }
 
@@ -99,7 +110,7 @@ export class Findings {
   }
 }
 
-/** The text after the last colon is the port, with or without brackets around the host. */
+/** Splits `host:port` at the last colon, and removes any brackets around the host. */
 export function splitEndpoint(text: string): { readonly host: string; readonly port: string } {
   const at = text.endsWith(']') ? -1 : text.lastIndexOf(':');
   const host = (at < 0 ? text : text.slice(0, at)).replace(/^\[(.*)\]$/, '$1');
@@ -110,7 +121,10 @@ export function portNumber(text: string | undefined): number | null {
   return wholeNumber(text, 1, 65_535);
 }
 
-/** Null unless `text` is one port of an IP address or of a wildcard. */
+/**
+ * Parses the address on which a frontend listens. Returns null unless `text` names a single port,
+ * together with an IP address or a wildcard.
+ */
 export function listenerAt(text: string, isDualStack: boolean): Listener | null {
   const { host, port: digits } = splitEndpoint(text);
   const port = portNumber(digits);

@@ -167,8 +167,8 @@ async function probe(
     const isFirst = unanswered.delete(address);
     if (!isLate) onAnswer?.(address, claimant);
     else if (isFirst) onLateAnswer?.(address, claimant);
-    // Every address has been answered for, so the probe may end early. It waits only briefly for a
-    // second host's reply, because clients use the first reply that they get.
+    // If this kind of probe may end early, then once every address has had a reply, wait only
+    // briefly for a second host's reply. Clients use the first reply that they get.
     const endsEarly = source !== undefined || includesOwnHost;
     if (endsEarly && unanswered.size === 0) end = Math.min(end, clock.now() + moreMs);
   };

@@ -8,7 +8,10 @@ import { span } from '../../base/words.ts';
 
 export interface HookCommand {
   readonly command: readonly string[];
-  /** The hook's environment variables. It inherits none from this process except `PATH`. */
+  /**
+   * The hook's environment variables. It inherits none from this process. `PATH` is set to the
+   * standard directories unless it is given here.
+   */
   readonly env: Readonly<Record<string, string>>;
   readonly timeoutMs: Millis;
 }

@@ -331,8 +331,9 @@ export class RelayForwarder implements Forwarder {
   }
 
   /**
-   * Called when a VIP has left this host. Its relayed connections survive that, so only the
-   * connections that other data paths opened are ended.
+   * Called when a VIP has left this host. Its relayed connections survive that, so none is ended
+   * here. Its connections on other data paths do not survive, so the relay's records of those are
+   * dropped.
    */
   async release(address: string): Promise<number> {
     for (const [key, plan] of this.#plans) {

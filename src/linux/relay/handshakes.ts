@@ -1,4 +1,7 @@
-/** Reads what the relay program records about clients' handshakes on the holder (handshakes.h). */
+/**
+ * Reads what the `relay` data path's eBPF program on the holder records about clients' TCP
+ * handshakes with each member's backend (handshakes.h).
+ */
 import type { Millis } from '../../base/clock.ts';
 import { deleteFromMap, lookUpMap, readMap, updateMap } from '../bpf/syscall.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
@@ -10,8 +13,8 @@ export interface HandshakeCount {
   /** The member's address. */
   readonly member: string;
   /**
-   * The handshakes that began at this member. If the relay passes a SYN on to another member, the
-   * count is taken back.
+   * The number of handshakes that began at this member. A SYN that the relay then passes on to
+   * another member is subtracted again.
    */
   readonly started: number;
   readonly completed: number;
@@ -26,7 +29,7 @@ export interface UnansweredHandshake {
   readonly lastAgoMs: Millis;
 }
 
-/** The latest SYN-ACK of a member that reached a client. */
+/** The latest handshake in which a member's SYN-ACK has reached a client. */
 export interface AnsweredHandshake {
   readonly client: string;
   readonly member: string;
@@ -46,15 +49,15 @@ export interface CountedBackend {
 
 interface Counter extends CountedBackend {
   /**
-   * When this counter was created. The numbers that identify members in the maps are reused, so
-   * older records with this number belong to another member.
+   * When this counter was created. The maps identify members by numbers, which are reused. So a
+   * record with this member's number that is older than this time belongs to an earlier member.
    */
   readonly since: Millis;
 }
 
 /**
- * The most unanswered handshakes that are decoded. A SYN flood fills the map, and decoding all of
- * it would delay the thread that renews the lease.
+ * The most unanswered handshakes that one read decodes. A SYN flood fills the map, and decoding all
+ * of it could keep this thread from renewing the lease in time.
  */
 const UNANSWERED_MAX = 256;
 /**

@@ -45,8 +45,9 @@ export interface FrontendEntry {
   readonly local: (Endpoint & { readonly member: number; readonly former: string | null }) | null;
   readonly generation: number;
   /**
-   * Until this time on CLOCK_MONOTONIC, a packet may have skipped its backend, because the order in
-   * which members are offered packets has just changed.
+   * When the order in which members are offered packets changes, a packet that is under way may
+   * miss the member that serves its connection. Such packets are expected until this time, on
+   * CLOCK_MONOTONIC.
    */
   readonly reorderedUntil: Millis;
 }
@@ -119,7 +120,10 @@ export function backendKey(frontend: Endpoint, member: number): Buffer {
   return key;
 }
 
-/** struct flow in the state FLOW_ADOPTED. */
+/**
+ * A struct flow in the state FLOW_ADOPTED: the map value for an existing connection that the agent
+ * has found in conntrack and entered itself.
+ */
 export const ADOPTED_FLOW: Uint8Array = new Uint8Array(SizeOf.flow);
 
 /** Offsets in struct handshake. */
@@ -134,9 +138,11 @@ export function encodeNextHop(address: string): Buffer {
 }
 
 export interface ProbeCounts {
-  /** Times that this host's program forwarded the probe as a SYN. */
+  /**
+   * How often this host's eBPF program has forwarded the self-test's packet to the member as a SYN.
+   */
   readonly forwarded: number;
-  /** Times that the member returned that SYN. */
+  /** How often the member has returned that SYN instead of accepting it. */
   readonly declined: number;
 }
 

@@ -12,8 +12,8 @@ export const MEMBERS_MAX = 32;
  */
 export const ORDER_TABLES_MAX = 32;
 /**
- * The map has room for twice as many tables, because all of them can change at once, and the new
- * ones are written before the old ones are freed.
+ * The map has room for twice {@link ORDER_TABLES_MAX} tables, because all tables can change at
+ * once, and the new ones are written before the old ones are freed.
  */
 export const ORDER_TABLE_CAPACITY = 2 * ORDER_TABLES_MAX;
 

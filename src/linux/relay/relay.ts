@@ -61,21 +61,28 @@ import {
 
 export interface RelayMember {
   readonly address: string;
-  /** Accepts new connections. */
+  /** Whether the member accepts new connections. */
   readonly fresh: boolean;
-  /** May have existing connections. */
+  /** Whether the member may still have existing connections, and so is offered their packets. */
   readonly alive: boolean;
-  /** The member is offered packets only after all others, because it may not return them. */
+  /**
+   * Whether the member is offered a packet only after all others. That is for a member which might
+   * fail to return a packet that it does not serve, so that members after it would never get the
+   * packet.
+   */
   readonly isLast?: boolean;
 }
 
 /** A frontend: one VIP and port. */
 export interface RelayEnd extends Endpoint {
-  /** At most {@link ORDER_LENGTH}. */
+  /** The members that serve this frontend. There are at most {@link ORDER_LENGTH}. */
   readonly members: readonly RelayMember[];
   /** The order of each slot, as positions in `members`. */
   readonly orders: readonly (readonly number[])[];
-  /** The local backend: its position in `members`, its port and its previous address. */
+  /**
+   * This host's own backend: its position in `members`, its port, and the address that it had
+   * before its address last changed.
+   */
   readonly own: {
     readonly place: number;
     readonly port: number;
@@ -87,9 +94,10 @@ export interface RelayEnd extends Endpoint {
 }
 
 /**
- * A packet that is on its way between two members when their order changes can skip the member that
- * serves it. This is how long after a change such packets are expected. It is long because a paused
- * virtual machine returns the packets in its queue when it resumes.
+ * The holder offers a packet to one member after another. If their order changes meanwhile, the
+ * packet can skip the member that serves its connection. Such packets are expected for this long
+ * after a change. The time is long because a paused virtual machine returns its queued packets only
+ * when it resumes.
  */
 const REORDER_MS: Millis = SILENCE_GRACE_MS;
 
@@ -109,14 +117,17 @@ export class Relay {
   readonly #numbers = new Map<string, number>();
   /** The index of each table of orders, by its contents. */
   readonly #orderTables = new Map<string, number>();
-  /** A copy of the kernel's map, by {@link idOf}. */
+  /** A copy of the kernel's map of frontends, keyed by {@link idOf}. */
   readonly #frontends = new Map<string, FrontendEntry>();
   #nextGeneration = 0;
-  /** The keys in the kernel's trie, by frontend and subnet. */
+  /** The keys in the kernel's map of allowed source subnets, by frontend and subnet. */
   readonly #sources = new Map<string, Buffer>();
   /** A copy of the kernel's map `members`. */
   #macs: ReadonlyMap<string, number> = new Map();
-  /** Null before the first call of {@link set}. */
+  /**
+   * The indexes of the interfaces to which the program is attached. Null before the first call of
+   * {@link set}.
+   */
   #links: ReadonlySet<number> | null = null;
 
   /**
@@ -138,12 +149,12 @@ export class Relay {
   }
 
   /**
-   * Replaces the configuration. Entries are added before anything refers to them, and removed
-   * after nothing does.
+   * Replaces the configuration in the eBPF maps. The program keeps running meanwhile, so an entry
+   * is added before anything refers to it, and removed only after nothing refers to it any more.
    *
    * @param macs the members' MAC addresses
    * @param links the indexes of the VIPs' interfaces
-   * @param formerMacs those of removed members that are still offered packets
+   * @param formerMacs the MAC addresses of removed members that are still offered packets
    */
   set(
     frontends: readonly RelayEnd[],
@@ -209,12 +220,19 @@ export class Relay {
     this.#macs = senders;
   }
 
-  /** Takes over a connection of the local backend whose source port conntrack has remapped. */
+  /**
+   * Tells the program that this connection belongs to this host's backend. That is needed if
+   * conntrack has changed the connection's source port, because the program then cannot find its
+   * socket.
+   */
   adopt(frontend: Endpoint, client: Endpoint): void {
     addToMap(this.#maps.remapped, flowKey(frontend, client), ADOPTED_FLOW);
   }
 
-  /** Leaves a connection to the data path on which it was opened. */
+  /**
+   * Tells the program not to relay this connection, because another data path has opened it and
+   * still serves it.
+   */
   leave(frontend: Endpoint, client: Endpoint): void {
     const entry = this.#frontends.get(idOf(frontend));
     if (entry === undefined) return;
@@ -233,7 +251,10 @@ export class Relay {
     this.#put(frontend, { ...entry, flags, generation: this.#nextGeneration++ });
   }
 
-  /** Arms the self-test (forward_probe in relay.bpf.c) and zeroes its counts. */
+  /**
+   * Tells the program which packet to treat as the self-test's probe (forward_probe in
+   * relay.bpf.c), and resets the probe's counters to zero.
+   */
   armProbe(member: string, sequence: number, acknowledges: number): void {
     updateMap(this.#maps.probes, u32(0), encodeProbe(member, sequence, acknowledges));
   }
@@ -244,12 +265,18 @@ export class Relay {
     return decodeProbe(probe);
   }
 
-  /** Whether the program is attached to the interface, ahead of all foreign programs. */
+  /**
+   * Whether the program is attached to the interface, and runs before all programs of other
+   * software.
+   */
   stands(index: number): boolean {
     return this.#attachment.runsFirst(index);
   }
 
-  /** Stores the subnets that are new, and returns the ids of all. */
+  /**
+   * Writes those of the frontend's allowed source subnets that are not in the kernel's map yet.
+   * Returns the IDs of all its subnets.
+   */
   #addSources(frontend: RelayEnd): readonly string[] {
     return (frontend.allowedSources ?? []).map((subnet) => {
       const id = `${frontend.address} ${frontend.port} ${subnet}`;
@@ -264,7 +291,8 @@ export class Relay {
   #attachTo(links: ReadonlySet<number>): void {
     const both = [this.#egress, this.#attachment];
     for (const index of links) for (const each of both) each.attach(index);
-    // The first call also removes a previous agent's programs.
+    // On the first call, ask the kernel where a relay program is attached, so that those of a
+    // previous agent are detached too.
     for (const index of this.#links ?? linksWithProgram(this.#socket, RELAY_FILTER)) {
       if (!links.has(index)) for (const each of both) each.detach(index);
     }
@@ -295,8 +323,9 @@ export class Relay {
   }
 
   /**
-   * Until when a packet that all members decline may just have skipped the member that serves it,
-   * because the order has changed.
+   * If all members decline a packet, its client is normally reset. Just after the members' order
+   * has changed, however, the packet may only have skipped the member that serves it. This returns
+   * the time until which that is possible.
    *
    * @param gone the members that are no longer alive and were last in every order
    */
@@ -318,7 +347,10 @@ export class Relay {
     this.#frontends.set(idOf(frontend), entry);
   }
 
-  /** Assigns a number and stores the next hop if the member is new. */
+  /**
+   * The number that identifies a member in the maps. For a new member, this assigns a number and
+   * stores the member's address as its next hop.
+   */
   #numberOf(address: string): number {
     const known = this.#numbers.get(address);
     if (known !== undefined) return known;
@@ -328,7 +360,10 @@ export class Relay {
     return number;
   }
 
-  /** Stores the table if it is new. */
+  /**
+   * The position of a table of orders in the kernel's map. A table that is not there yet is stored
+   * first.
+   */
   #firstSlotOf(table: string): number {
     const known = this.#orderTables.get(table);
     if (known !== undefined) return known * SLOTS;

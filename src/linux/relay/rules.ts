@@ -1,28 +1,30 @@
 /**
- * The relay's nftables table. Pure. It works with the relay's eBPF program (relay.bpf.c), by which
- * the holder offers a packet to one member after another, until one accepts it. The chains are:
+ * Builds the nftables table of the `relay` data path. Pure. The table works together with the
+ * relay's eBPF program (relay.bpf.c), with which the holder offers a packet to one member after
+ * another, until one accepts it. The chains are:
  *
- * - `take` applies DNAT to packets that the program delivers locally. That is needed because the
- *   VIP is not an address of this host, and the backend may listen on one address only. Packets
- *   that no member forwarded are translated only on the holder, even if the program is missing.
- * - `unconfirmed` drops packets of unknown connections unless the program accepted them. If another
- *   eBPF program keeps ours from seeing the packets, the holder would otherwise reset other
- *   members' connections.
- * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. A
- *   holder that uses another data path for a frontend (the `standby` sets) leaves them to that
- *   path.
+ * - `take` applies DNAT to the packets that the program has accepted for this host's backend. That
+ *   is needed because the VIP is not an address of this host, and the backend may listen on one
+ *   address only. A packet that came straight from a client is translated only on the holder, even
+ *   if the program is missing.
+ * - `unconfirmed` drops packets of unknown connections unless the program has accepted them.
+ *   Another eBPF program may keep ours from seeing the packets. Without this chain, the holder
+ *   would then reset the connections that other members serve.
+ * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. If
+ *   this host holds the VIP and uses another data path for a frontend (the `standby` sets), the
+ *   chain leaves those clients to that path.
  * - `retried` gives those local clients another backend when one refuses (retry-rules.ts). For
- *   clients on the link, the program tries the members instead.
- * - `unknown` resets forwarded packets that were not translated. They belong to a connection that
- *   this host had on another data path. It drops forwarded packets for the VIP's other ports: the
- *   fence admits members' packets for any port of the VIP, and two hosts with stale neighbor
- *   entries would route them in a loop.
- * - `bridged` postpones conntrack and NAT on a bridge. br_netfilter runs the prerouting hooks at
- *   the bridge port, before the fence and the program see the frame on the bridge. The program
- *   reinjects the packets that stay on this host, so that they pass the hooks again. This also
- *   works without br_netfilter, which may be enabled at any time. The chain also resets a former
- *   holder's own clients if all members have declined their packets. It does that before conntrack,
- *   so that the reset reaches a masqueraded pod too.
+ *   clients on other hosts, the program does that by trying the next member.
+ * - `unknown` resets packets that a member has forwarded here and that were not translated. They
+ *   belong to a connection that this host had on another data path. The chain also drops forwarded
+ *   packets for the VIP's other ports. The fence admits members' packets for any port of the VIP,
+ *   and two hosts with stale neighbor entries would otherwise route them in a loop.
+ * - `bridged` postpones conntrack and NAT on a bridge. With br_netfilter, the prerouting hooks run
+ *   at the bridge port, before the fence and the program see the frame on the bridge. The program
+ *   later reinjects the packets that stay on this host, so that they pass the hooks again. This is
+ *   done even without br_netfilter, which may be enabled at any time. The chain also resets a
+ *   former holder's own clients if all members have declined their packets. It does that before
+ *   conntrack, so that the reset reaches a masqueraded pod too.
  */
 
 import type { ForwardPlan, RelayMember, RelayPlan } from '../../lb/ports.ts';
@@ -53,9 +55,15 @@ export interface HostedPlan extends ForwardPlan {
     /** The backend's previous address, which older connections still use. */
     readonly former: string | null;
   };
-  /** The frontend no longer uses the relay, or the agent has stopped: `backends` is outdated. */
+  /**
+   * Whether the frontend has moved to another data path, or the agent has stopped. `backends` is
+   * then no longer kept up to date.
+   */
   readonly isRetired?: boolean;
-  /** The kind of interface on which the program handles this frontend; null until it does. */
+  /**
+   * The kind of interface on which the eBPF program handles this frontend. Null while the program
+   * does not handle it yet.
+   */
   readonly attachedTo?: 'bridge' | 'other' | null;
   /**
    * This host's MAC on the link. The rules need it to recognize frames for this host, because with
@@ -72,7 +80,10 @@ const Tag = {
   declined: '4846:4',
 } as const;
 
-/** Before the table of the `nftables` data path, which would balance relayed packets again. */
+/**
+ * These rules run before the table of the `nftables` data path, which would otherwise choose a
+ * backend again for packets that were relayed here.
+ */
 const PRIORITY = NAT_PRIORITY - 1;
 
 export const relayTable: ForwardTable = {
@@ -172,11 +183,13 @@ ${SENDING}${REFUSING}${retryChains('oifname != @links')}`,
 };
 
 /**
- * Whether this host's rules choose the backend for its own clients. They do so even if this host
- * would not use the relay as the holder, because the actual holder may use it. A relaying holder
- * cannot serve this host's clients: it mistakes their packets for packets that a member offers to
- * it, and returns them. This host then drops them, because they have its own address as their
- * source.
+ * Whether this host's rules choose the backend for the clients on this host, instead of sending
+ * them to the holder. That is needed whenever the holder may be using the relay, even if this host
+ * would not use it as the holder.
+ *
+ * A relaying holder cannot serve a member's own clients. It mistakes their packets for packets that
+ * the member offers to it, and returns them. The member then drops them, because their source is
+ * its own address.
  */
 function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan): boolean {
   return relay.leads || (!isRetired && backends.length > 0);

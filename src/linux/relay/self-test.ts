@@ -1,16 +1,18 @@
 /**
- * Self-test of the relay. A host cannot send a frame to its own NIC, so the member under test
- * reflects one:
+ * Self-test of the `relay` data path. The test needs a packet that arrives from the network like a
+ * client's. A host cannot send a frame to its own NIC, so the member under test sends one back:
  *
  * 1. This host sends the member an ACK for the VIP that belongs to no connection: the *probe*.
- * 2. The member's relay program returns it, as it does any segment that it has no socket for.
- * 3. It arrives here from the wire, like a client's packet. The local relay program recognises it,
- *   turns it into a SYN and forwards it to that member, and to no other.
+ * 2. The member's relay program returns the probe, as it does any segment that it has no socket
+ *   for.
+ * 3. The probe arrives here from the wire, like a client's packet. This host's relay program
+ *   recognises it, turns it into a SYN and forwards it to that member, and to no other.
  * 4. The member's backend replies directly, from the VIP.
  *
  * A SYN-ACK therefore shows that both programs ran, and that the member's DNAT and firewall work.
- * The network between the two is left to the link self-test (paths/). The member's part is the
- * normal relay protocol, so it may run any version. The test does not need the lease.
+ * Whether the network between the two hosts carries all forwarded packets is checked by a separate
+ * test (paths/). The member only does what it does for any relayed packet, so it may run any
+ * version of Holdfast. The test also works while this host has no lease.
  */
 
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
@@ -43,7 +45,7 @@ export interface RelaySelfTestDeps {
   readonly random: Prng;
   /**
    * This host's relay program. If it is omitted, a SYN is sent straight to the member, which tests
-   * step 4 only.
+   * only that the member's backend replies from the VIP (step 4 above).
    */
   readonly relay?: Pick<RelayForwarder, 'armProbe' | 'probeCounts'>;
   /**
@@ -62,22 +64,28 @@ interface Endpoint {
 const SEND_AFTER_MS: readonly Millis[] = [0, 250, 500];
 const PATIENCE_MS: Millis = 1_000;
 /**
- * How long the relay of a removed member has to return a probe. Without a reply in this time the
- * host counts as silent, and a later reply is ignored.
+ * How long a host that has been removed from the cluster has to return a probe. If its relay
+ * program does not return the probe in this time, the host counts as not answering, and a later
+ * reply is ignored.
  */
 const RETURN_PATIENCE_MS: Millis = 450;
 const POLL_EVERY_MS: Millis = 5;
 const FAST_POLL_WINDOW_MS: Millis = 50;
-/** Below the kernel's ephemeral ports (32768 and up), to avoid real connections. */
+/**
+ * The probes' source ports start here. They stay below the kernel's ephemeral ports (32768 and up),
+ * so that they do not collide with real connections.
+ */
 const FIRST_PORT = 20_000;
 const PORTS = 10_000;
 const ETHERNET_BYTES = 14;
 const ETH_P_ALL = 3;
-/** As in relay.bpf.c. */
+/**
+ * The TTL that a relay program gives a packet when it first returns it. It must match relay.bpf.c.
+ */
 const TTL_FIRST_RETURN = 17;
 export const RETURN_PROBE_SEQ = 0x48465250;
 
-/** With the source MAC and the TTL of its frame. */
+/** A received TCP segment, with the source MAC and the TTL of its frame. */
 type Received = Segment & { readonly mac: string; readonly ttl: number };
 
 type Outcome = string | null | Declined;
@@ -114,7 +122,8 @@ async function probeMember(
   const index = interfaceIndex(link);
   const links = listLinks(route);
   const bond = bondWithPortMacs(link, links);
-  // Members recognize each other's packets by the source MAC.
+  // The relay cannot work on such a bond. Members recognize each other's packets by the source MAC,
+  // and this bond does not always send from the same one.
   if (bond !== null) return `${bond}, which sends from its ports' MAC addresses (${BOND_REMEDY})`;
   const from = links.find(({ name }) => name === link)?.mac;
   const own = ownAddress(route, link, address);
@@ -160,8 +169,9 @@ async function probeMember(
 }
 
 /**
- * Whether a host that is no longer a member still returns packets. This runs only steps 1 and 2 of
- * the self-test.
+ * Whether the relay program of a host that is no longer a member still returns the packets that it
+ * does not serve. This sends the host a probe and waits for it to come back, which is steps 1 and 2
+ * of the self-test.
  */
 async function probeReturn(
   { clock, random }: RelaySelfTestDeps,
@@ -169,8 +179,8 @@ async function probeReturn(
   ...[address, { vip, port, link }]: Parameters<ReturnProbe>
 ): Promise<boolean> {
   const index = interfaceIndex(link);
-  // Refresh the host's neighbor entry, which the relay needs too. No health check does that for a
-  // host that is no longer a member.
+  // Refresh the kernel's neighbor entry for the host, which both this probe and the relay need. For
+  // members, health checks keep that entry fresh, but a removed host is no longer checked.
   if (neighborState(route, index, address) !== 'static') resolveNeighbor(route, index, address);
   const from = listLinks(route).find(({ name }) => name === link)?.mac;
   const to = neighborMac(route, index, address);
@@ -186,14 +196,14 @@ async function probeReturn(
     acknowledges: RETURN_PROBE_SEQ,
   };
   const returned = await returnedProbe(clock, index, probe, { from, to }, RETURN_PATIENCE_MS);
-  // A host without the relay program may also send the probe back, by routing it. Only the program
-  // sets this TTL.
+  // A host without the relay program may also send the probe back, simply by routing it. So check
+  // the TTL, which has this value only if the program has returned the probe.
   return returned?.ttl === TTL_FIRST_RETURN;
 }
 
 /**
- * Sends a probe once, and returns it if it comes back. The socket receives ahead of tc, because our
- * tc programs drop the frame if its sender's MAC is not a member's.
+ * Sends a probe once, and resolves with it if it comes back. The socket receives frames before our
+ * tc programs do, because those would drop a frame from a host that is not a member.
  */
 async function returnedProbe(
   clock: Clock,
@@ -240,7 +250,9 @@ function diagnose(
   if (last === null) {
     return `the probe did not return from ${member} (${remedy}, and anti-spoofing filters)`;
   }
-  // The packet socket sees the returned probe only if this host's program has not redirected it.
+  // The last segment seen shows which program is missing. If it is the returned probe, this host's
+  // program has not run, because it would have redirected the probe before the packet socket saw
+  // it. Otherwise the member's program has not run.
   const host = last.from === probe.from ? 'this host' : member;
   return `the relay program does not run on ${host} (${remedy})`;
 }
@@ -284,7 +296,10 @@ async function exchange(
   return last;
 }
 
-/** Waiting segments between the probe's two addresses, in either direction. */
+/**
+ * Yields the segments in the socket's queue that travel between the probe's two addresses, in
+ * either direction.
+ */
 function* segmentsOf(socket: number, probe: Segment): Generator<Received> {
   const ends = [probe.from, probe.to];
   for (const frame of received(socket)) {
@@ -301,7 +316,7 @@ function isSynAck({ flags, acknowledges }: Segment, probe: Segment): boolean {
   return flags === (TcpFlag.syn | TcpFlag.ack) && acknowledges === (probe.sequence + 1) >>> 0;
 }
 
-/** This host's address in the subnet of another one. */
+/** This host's address on `link` that is in the same subnet as the address `other`, or null. */
 function ownAddress(route: NetlinkSocket, link: string, other: string): string | null {
   const index = interfaceIndex(link);
   const rows = listAddresses(route).filter((row) => row.index === index);

@@ -1,9 +1,12 @@
 /**
- * Attaches the program responder_uplink (responder.bpf.c) to a bridge's uplinks, the ports that
- * lead to the network. This is done for each bridge on which this host passes a Service VIP's
- * packets on to other members. With br_netfilter, the bridge would apply kube-proxy's DNAT before
- * the responder sees the VIP, so the program lets those packets skip the bridge. It is attached
- * even without br_netfilter, which may be enabled at any time.
+ * Attaches the eBPF program responder_uplink (responder.bpf.c) to a bridge's *uplinks*, the ports
+ * that lead to the network. This is done for each bridge on which this host passes a Service VIP's
+ * packets on to other members.
+ *
+ * The passing on is done by the *responder*, our main eBPF program for Service VIPs, which must see
+ * the VIP as a packet's destination. With br_netfilter, the bridge would apply kube-proxy's DNAT
+ * first. So the uplink program lets those packets skip the bridge. It is attached even without
+ * br_netfilter, which may be enabled at any time.
  */
 import type { Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -19,7 +22,10 @@ import { monotonicNow } from '../process/clock.ts';
 import { responderUplinkProgram } from './gen/responder.ts';
 import { u64 } from './handover.ts';
 
-/** Listing the links is slow on a node with many pods. */
+/**
+ * How often a bridge's ports are listed again. It is rare, because listing the links is slow on a
+ * node with many pods.
+ */
 const LIST_EVERY_MS: Millis = 10_000;
 const MAX_UPLINKS = 8;
 const MAX_BRIDGES = 256;
@@ -54,8 +60,8 @@ export class BridgeUplinks {
   }
 
   /**
-   * If this interface is a bridge, keeps the program attached to its current uplinks. Cheap to
-   * repeat.
+   * If this interface is a bridge, keeps the program attached to its current uplinks. It may be
+   * called often, because it lists the ports only at intervals.
    */
   follow(index: number): void {
     const now = monotonicNow();
@@ -81,8 +87,9 @@ export class BridgeUplinks {
   }
 
   /**
-   * A failure is only logged. Without the program, this host still serves every connection itself,
-   * so it need not give up its VIPs.
+   * Attaches the program to one uplink. A failure is only logged, and this host keeps its VIPs.
+   * Without the program it cannot pass packets on to other members, but it still serves every
+   * connection itself.
    */
   #attach({ index, name }: LinkRow, bridge: number): void {
     try {

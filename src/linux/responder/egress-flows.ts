@@ -1,7 +1,8 @@
 /**
- * Finds the conntrack entries that contradict the egress rules. Such a rule *covers* a Service's
- * pods, and gives their outgoing connections the Service's VIP as their source. NAT is decided by a
- * flow's first packet, so an entry keeps its source until it is deleted. Pure.
+ * Finds the conntrack entries (*flows*) that contradict the egress rules. An egress rule gives the
+ * outgoing connections of a Service's pods the Service's VIP as their source, and is said to
+ * *cover* those pods. NAT is decided by a flow's first packet, so when the rules change, an
+ * existing flow keeps its old source until its entry is deleted. Pure.
  */
 import { parseIp } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
@@ -15,9 +16,9 @@ export type FlowTest = (flow: Flow, protocol: string) => boolean;
 /**
  * Matches the flows that give a pod one of `vips` as its source, although no rule covers that pod.
  *
- * That includes a UDP flow that a remote host began by sending to the VIP. Whatever the pod sends
- * to that host from the port that it serves counts as a reply in that flow. It would keep the entry
- * alive, and keep the VIP as its source, after the VIP has left this host.
+ * That includes a UDP flow that a remote host began by sending to the VIP. Whatever the pod later
+ * sends to that host from its server port counts as a reply in that flow. Such packets would keep
+ * the entry alive, and would still get the VIP as their source after the VIP has left this host.
  */
 export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly EgressRule[]): FlowTest {
   const pods = new Map(rules.map(({ address, pods }) => [address, new Set(pods)]));
@@ -29,13 +30,13 @@ export function uncoveredFlows(vips: ReadonlySet<string>, rules: readonly Egress
 }
 
 /**
- * Matches the flows whose source becomes wrong when the rules change from `before` to `rules`:
- * those of pods that are no longer covered, and the UDP flows of pods that now are. The TCP
- * connections of newly covered pods are left alone, because they would not survive a new source.
- * Returns null if the change can affect no flow.
+ * Matches the flows whose source becomes wrong when the rules change from `before` to `rules`.
+ * These are all flows of pods that are no longer covered, and the UDP flows of pods that are newly
+ * covered. The TCP connections of newly covered pods are left alone, because a new source would
+ * break them. Returns null if the change can affect no flow.
  *
- * @param before null if unknown
- * @param vips all VIPs that conntrack may have as a source
+ * @param before the previous rules, or null if they are unknown
+ * @param vips all VIPs that conntrack entries may have as their source
  */
 export function outdatedFlows(
   before: readonly EgressRule[] | null,
@@ -69,7 +70,10 @@ function coversMore(old: EgressRule, rule: EgressRule, pod: string): boolean {
   );
 }
 
-/** Matches the flows of the rule's pods that it would give another source. */
+/**
+ * Matches the existing flows of the rule's pods that would get a different source if they began
+ * now, under this rule.
+ */
 function untranslatedFlows({ address, hosts, networks, ports, singlePods }: EgressRule): FlowTest {
   const subnets = networks.flatMap((network) => parseSubnet(network) ?? []);
   return ({ client, to, answers, returnsTo }, protocol) => {
@@ -79,9 +83,10 @@ function untranslatedFlows({ address, hosts, networks, ports, singlePods }: Egre
         isServed && returnsTo.port !== client.port && singlePods?.includes(client.address) === true
       );
     }
-    // Keep a flow to another Service that was not masqueraded. It goes to a pod, because no CNI
-    // masquerades such traffic, so the rule would not translate it either. If the entry were
-    // deleted, a new one could choose another pod.
+    // Keep a flow that goes to another Service and was not masqueraded. Its destination must be a
+    // pod, since the CNI would have masqueraded it otherwise, and the egress rule does not
+    // translate traffic to pods. Deleting the entry could only do harm, because the new entry might
+    // lead to another pod.
     if (to.address !== answers.address && returnsTo.address === client.address) return false;
     const server = parseIp(answers.address);
     if (server === null || hosts.includes(answers.address)) return false;

@@ -9,9 +9,15 @@ import { declareSet } from '../nftables/sets.ts';
 import { FIRST_REPLY_PORT, REPLY_PROTOCOLS } from './open-ports.ts';
 
 export const EGRESS_TABLE = `${TABLE}_egress`;
-/** Before a CNI masquerades (srcnat, 100). */
+/**
+ * Our SNAT must run before a CNI's masquerading (srcnat, 100), because only the first translation
+ * takes effect.
+ */
 const SNAT_PRIORITY = 90;
-/** After conntrack (-200), and before replies get their pod's address back (dstnat, -100). */
+/**
+ * The filter chain runs after conntrack (-200), so that it can recognize replies. It runs before
+ * DNAT (-100), so that replies are still addressed to the VIP.
+ */
 const FILTER_PRIORITY = -150;
 /**
  * The priority of the chain that marks packets for a pool's gateway. It runs after DNAT, which
@@ -21,13 +27,15 @@ const ROUTING_PRIORITY = 990;
 const REPLY_PORTS = `${FIRST_REPLY_PORT}-65535`;
 const CHAIN_PREFIX = 'vip_';
 /**
- * How often the table must be rewritten. The pods' addresses in it expire, because without an agent
- * to update the table they could pass to other pods.
+ * How often the table must be rewritten to renew the pods' addresses in it. Those addresses expire
+ * on purpose. If the agent is gone, a deleted pod's address may pass to an unrelated pod, which
+ * must not get the VIP as its source.
  */
 export const REFRESH_MS: Millis = 120_000;
 /**
- * The timeout of the pods' addresses. After the last rewrite, they last at least as long as a VIP
- * can stay on this host without an agent (`SOLE_MS` in sole-vips.ts).
+ * The timeout of the pods' addresses in the table. It is long enough that, when the agent stops
+ * rewriting the table, they last as long as a VIP can stay on this host without an agent (`SOLE_MS`
+ * in sole-vips.ts).
  */
 const POD_SECONDS = 720;
 
@@ -108,7 +116,10 @@ function routing({ address }: EgressRule): string {
   return `ct status & confirmed == 0 ${pods} jump ${routingChainOf(address)}`;
 }
 
-/** Sends what {@link translation} would translate through the pool's gateway. */
+/**
+ * The rules that mark packets to be routed through the pool's gateway. They mark the same traffic
+ * that {@link translation} gives the VIP as its source.
+ */
 function marking({ address, hosts, networks, gatewaySlot = 0 }: EgressRule): string[] {
   const internal = [...hosts, ...networks];
   return [
@@ -119,8 +130,9 @@ function marking({ address, hosts, networks, gatewaySlot = 0 }: EgressRule): str
 
 /**
  * The rule that selects the pods' packets for translation, if they leave by one of the VIP's
- * interfaces. Other interfaces are left out: they lead to overlay networks and local pods, and have
- * no fence.
+ * interfaces. Packets on other interfaces are not translated. Those interfaces lead to overlay
+ * networks and local pods, and have no fence that would stop packets from a VIP that this host has
+ * lost.
  */
 function selection({ address, interfaces }: EgressRule): string {
   const links = oneOf(interfaces.map(nftInterface));
@@ -130,9 +142,10 @@ function selection({ address, interfaces }: EgressRule): string {
 
 /**
  * The rules that give the pods' packets the VIP as their source, except for traffic inside the
- * cluster. Such traffic is also recognized by its next hop being a node, which covers the pods
- * behind that node, however the CNI assigns their addresses. For traffic to a Service, the
- * destination is the endpoint that kube-proxy has chosen.
+ * cluster. Traffic counts as inside the cluster by its destination, and also if its next hop is a
+ * node. The second test covers the pods behind that node, no matter how the CNI assigns their
+ * addresses. For traffic to a Service, the destination that is tested is the endpoint that
+ * kube-proxy has chosen.
  */
 function translation({ address, hosts, networks, ports, singlePods = [] }: EgressRule): string[] {
   const ip = familyOf(address);
@@ -154,9 +167,10 @@ function translation({ address, hosts, networks, ports, singlePods = [] }: Egres
 }
 
 /**
- * The rules that admit only replies on the ports that the pods' outgoing connections use as source
- * ports. Otherwise clients could reach the host's own servers there, because kube-proxy in IPVS
- * mode makes the VIP a local address.
+ * The rules that protect the VIP's *reply ports*, the range from which the pods' outgoing
+ * connections get their source ports. They admit only replies there, except on ports that the
+ * Service itself serves. Without them, clients could reach the host's own servers on those ports,
+ * because kube-proxy in IPVS mode makes the VIP a local address.
  */
 function filter({ address, ports }: EgressRule): string[] {
   return REPLY_PROTOCOLS.map((protocol) => {

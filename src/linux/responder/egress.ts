@@ -1,12 +1,13 @@
 /**
- * *Egress* gives the outgoing connections of a Service's pods its VIP as their source. This file
- * keeps three things in step: the nftables table that does so, conntrack, and the VIP's *reply
- * ports*. Those are the source ports of such connections, which the responder (responder.ts) must
- * open for the replies.
+ * *Egress* gives the outgoing connections of a Service's pods the Service's VIP as their source.
+ * This file keeps three things consistent: the nftables table that translates the source,
+ * conntrack, and the VIP's *reply ports*. Reply ports are the source ports of those connections.
+ * The responder (responder.ts), the eBPF program that filters traffic to Service VIPs, must open
+ * them so that replies get in.
  *
- * A VIP's reply ports are open only while the table filters them. After each change, a *sweep*
- * deletes the flows that contradict the rules, because conntrack would go on giving them their
- * former source.
+ * A VIP's reply ports are open only while the table has the rules that admit nothing but replies on
+ * them. After each change of the rules, a *sweep* deletes the conntrack entries (flows) that
+ * contradict the new rules, because those flows would otherwise keep their former source.
  */
 
 import { type Millis, sleep, systemClock } from '../../base/clock.ts';
@@ -35,15 +36,16 @@ import type { OpenPorts } from './open-ports.ts';
 const CHECK_MS: Millis = 500;
 const RETRY_MS: Millis = 5_000;
 /**
- * A UDP reply that is on its way when a VIP leaves creates a new conntrack entry, through which the
- * pod would keep the VIP as its source. So the flows are deleted again after this time. By then the
+ * The flows of a VIP are deleted when it leaves this host. A UDP reply that is still on its way
+ * then creates a new conntrack entry, through which the pod would keep the VIP as its source. So
+ * the flows are deleted a second time after this delay. By then no such entry can arise, because
  * replies go to the next holder, or kube-proxy has removed the endpoint.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
 /**
- * A stopping agent cannot wait for the second sweep above. It sweeps a few times at this shorter
- * interval instead, until it finds no flow.
+ * A stopping agent cannot wait for {@link SECOND_SWEEP_MS}. Instead it deletes the flows repeatedly
+ * at this shorter interval, until it finds none or has tried {@link MAX_LAST_SWEEPS} times.
  */
 const LAST_SWEEP_MS: Millis = 300;
 const MAX_LAST_SWEEPS = 5;
@@ -61,8 +63,8 @@ export function removeEgress(known: Iterable<string> = []): string[] {
 }
 
 /**
- * Ends the egress that a killed agent has left, except for the VIPs in `kept`. Returns what was
- * removed.
+ * Disables the egress rules that a killed agent has left, except those of the VIPs in `kept`. If
+ * nft does not work, all egress is removed. Returns descriptions of what was removed.
  */
 export function limitEgress(kept: readonly string[]): string[] {
   const others = vipsInTable().filter((address) => !kept.includes(address));
@@ -72,7 +74,7 @@ export function limitEgress(kept: readonly string[]): string[] {
   return others.map((address) => `egress from ${address}`);
 }
 
-/** False if nft crashes or is missing. */
+/** Runs an nft script. Returns false if nft crashes or is missing. */
 function tryNft(script: string): boolean {
   try {
     nftSync(script);
@@ -93,10 +95,10 @@ export class NftEgress implements EgressTable {
   readonly #ports: Pick<OpenPorts, 'setReplies'>;
   readonly #log: Logger | undefined;
   #wanted: readonly EgressRule[] = [];
-  /** Null if the table's contents are unknown. */
+  /** The rules that the kernel's table holds, or null if its contents are unknown. */
   #written: readonly EgressRule[] | null = [];
   readonly #check = new TableCheck('inet', EGRESS_TABLE);
-  /** The VIPs that conntrack may still have as a source. */
+  /** The VIPs that conntrack entries may still use as the source of a pod's connection. */
   readonly #translated = new Set<string>();
   /** For each VIP in `#translated` that no longer has a rule, when its second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
@@ -139,7 +141,7 @@ export class NftEgress implements EgressTable {
     if (this.#running === null && rawNow() >= (this.#failure?.retryAt ?? 0)) void this.#converge();
   }
 
-  /** The VIPs that conntrack may have as a source. */
+  /** The VIPs that conntrack entries may still use as the source of a pod's connection. */
   sources(): ReadonlySet<string> {
     return this.#translated;
   }
@@ -152,7 +154,10 @@ export class NftEgress implements EgressTable {
     return this.#failure?.reason ?? null;
   }
 
-  /** Leaves only the rules of these VIPs, for the next agent. */
+  /**
+   * Called when the agent stops. It removes the rules of all VIPs except `addresses`, whose rules
+   * stay for the next agent.
+   */
   leave(addresses: ReadonlySet<string>): void {
     const rules = this.#wanted.filter(({ address }) => addresses.has(address));
     const dropped = this.#translated.difference(addresses);
@@ -168,8 +173,9 @@ export class NftEgress implements EgressTable {
   }
 
   /**
-   * Removes all egress before it returns, because the fence is removed next, and nothing would then
-   * stop packets with a VIP as their source.
+   * Removes the egress rules and their flows, and blocks until that is done. The caller removes the
+   * fence next, after which nothing would stop packets with a VIP as their source from leaving this
+   * host.
    */
   close(): void {
     if (this.#translated.size === 0) return;
@@ -225,8 +231,9 @@ export class NftEgress implements EgressTable {
       this.#sweepAt.delete(address);
     }
     const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
-    // Stop counting the VIPs that this script removes as written. Otherwise their reply ports could
-    // be opened again while the script runs.
+    // Take the VIPs that this script removes out of `#written` before it runs. Reply ports are
+    // opened for the VIPs in `#written`, and must not be opened again while their filter rules are
+    // being removed.
     this.#written = this.#written?.filter(({ address }) => vips.has(address)) ?? null;
     const { text, ruleCount } = egressScript(rules);
     const run = (script: string): Promise<void> => nftPatiently(script, signal);
@@ -249,7 +256,10 @@ export class NftEgress implements EgressTable {
     for (const address of this.#translated.difference(vips)) this.#noteSweep(address, beganAt);
   }
 
-  /** Schedules the second sweep of a VIP that has left, or forgets the VIP after that. */
+  /**
+   * Called after the flows of a VIP that has left this host have been deleted. The first time, it
+   * schedules a second sweep. After the second sweep, it forgets the VIP.
+   */
   #noteSweep(address: string, sweptAt: Millis): void {
     const dueAt = this.#sweepAt.get(address) ?? rawNow() + SECOND_SWEEP_MS;
     if (sweptAt >= dueAt) {

@@ -1,8 +1,11 @@
 /**
- * The agent's side of handover.h, the eBPF code that passes a Service VIP's packets to another
- * member if this host does not serve their connection. That happens in connection handover, along a
- * *ring* of former holders, and with `spread`, which *searches* the members for a connection. This
- * file maintains the maps, and lists this host's own connections in them from conntrack.
+ * The agent's side of handover.h, the eBPF code that passes a Service VIP's packet to another
+ * member if this host does not serve its connection. Two features use that code. In connection
+ * handover, the packet travels along a *ring* of the VIP's former holders. With `spread`, the code
+ * *searches* for the connection by asking one member after another.
+ *
+ * This file maintains the eBPF maps. It also copies this host's own connections from conntrack into
+ * the map `flows`, so that the code knows which packets to keep.
  */
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -80,7 +83,9 @@ export class EbpfHandovers implements HandoverTable {
   #conntrack: Conntrack | null = null;
   #lastId = 0;
 
-  /** @param attach attaches the responder to an interface */
+  /**
+   * @param attach attaches the responder, the eBPF program that contains this code, to an interface
+   */
   constructor(attach: (index: number) => void, egressVips: () => ReadonlySet<string>) {
     this.#attach = attach;
     this.#egressVips = egressVips;
@@ -116,7 +121,8 @@ export class EbpfHandovers implements HandoverTable {
         }
         tracked.added++;
       } catch (error) {
-        // Throw only after the dump has ended, because other VIPs share it.
+        // Save the error, and throw it only after the conntrack dump has ended. Throwing here would
+        // also end the dump for the other VIPs that share it.
         failure = error;
       }
     });
@@ -129,8 +135,9 @@ export class EbpfHandovers implements HandoverTable {
   }
 
   /**
-   * Stops tracking a VIP for spreading (`isSpread`) or for handover. Does nothing if the VIP is now
-   * tracked for the other of the two purposes.
+   * Stops tracking a VIP's connections for one purpose: for `spread` if `isSpread` is true, and
+   * otherwise for connection handover. If the VIP is by now tracked for the other purpose, nothing
+   * changes.
    */
   untrack(address: string, isSpread = false): void {
     if (this.#tracked.get(address)?.isSpread !== isSpread) return;
@@ -177,10 +184,11 @@ export class EbpfHandovers implements HandoverTable {
       if (connection.state === 'open') idle.delete(key.toString('latin1'));
     };
     await this.#list([...addresses], keepOpen);
-    // A connection that is missing from conntrack may still be open, because a service proxy need
-    // not use conntrack. For a spread VIP it is removed anyway, because a search finds it again by
-    // its hash. In a handover it would be passed on and reset, so it is removed only if conntrack
-    // has translated entries for the VIP, which shows that the proxy uses conntrack.
+    // These idle connections are missing from conntrack. They may still be open, because some
+    // service proxies do not use conntrack. For a VIP with `spread`, removing an open one from the
+    // map is harmless, because the search finds it again by its hash. In a handover, its packets
+    // would be passed on to other members and it would be reset. So there it is removed only if
+    // conntrack has NAT entries for the VIP, which shows that the proxy does use conntrack.
     const hasEnded = ([, value]: readonly [Buffer, Buffer]): boolean =>
       isSpread || translated.has(vips.get(value.readUInt32LE(0)));
     return this.#remove([...idle.values()].filter(hasEnded));
@@ -210,7 +218,8 @@ export class EbpfHandovers implements HandoverTable {
   *#remove(entries: Iterable<readonly [Buffer, Buffer]>): Work {
     const byId = new Map([...this.#tracked.values()].map((it) => [it.id, it]));
     for (const [key, value] of entries) {
-      // The kernel may have recorded a packet since the map was read.
+      // Delete the entry only if it is unchanged. The eBPF program may have recorded a new packet
+      // in it since the map was read, in which case the connection is still in use.
       const isRemoved =
         this.#flow(key).equals(value) &&
         unless([Errno.ENOENT], () => deleteFromMap(this.maps.flows, key));

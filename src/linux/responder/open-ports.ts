@@ -1,7 +1,8 @@
 /**
- * The table of the ports that the responder, the eBPF program for Service VIPs, lets through. Each
- * VIP has bitmaps of its own, one for each *block* of ports, so the table has room for every port
- * of every VIP, and no Service can use up the room of another.
+ * Maintains the eBPF map of the ports that the responder, the program for Service VIPs, lets
+ * through. The port range is divided into *blocks*, and each VIP has its own bitmap for each block.
+ * The map therefore has room for every port of every VIP, and a Service with many ports cannot
+ * crowd out another.
  */
 import { sameData } from '../../base/same-data.ts';
 import type { OpenPort } from '../../vip/responder.ts';
@@ -19,7 +20,8 @@ const BLOCKS_PER_VIP = (Object.keys(PROTOCOLS).length * 65_536) / PORTS_PER_BLOC
 
 /**
  * The first *reply port*. When pods use a VIP as the source of their outgoing connections (egress),
- * those get source ports from here on, which are above the default range of node ports.
+ * those connections get this source port or a higher one, and their replies arrive there. The range
+ * lies above Kubernetes's default range of node ports.
  */
 export const FIRST_REPLY_PORT = 2 * PORTS_PER_BLOCK;
 export const REPLY_PROTOCOLS = ['tcp', 'udp'] as const;
@@ -33,7 +35,10 @@ type Blocks = ReadonlyMap<number, readonly OpenPort[]>;
 export class OpenPorts {
   readonly map: number;
   readonly #blocks = new Map<string, Blocks>();
-  /** The VIPs that have all their reply ports open, whatever `#blocks` says about those blocks. */
+  /**
+   * The VIPs whose reply ports are all open. For these VIPs, the blocks of reply ports are fully
+   * open in the kernel, even if `#blocks` lists only some of their ports.
+   */
   readonly #replying = new Set<string>();
 
   constructor(maxVips: number) {
@@ -52,8 +57,8 @@ export class OpenPorts {
     const wanted = Map.groupBy(ports, blockOf);
     const isFullyOpen = (id: number): boolean =>
       this.#replying.has(address) && REPLY_BLOCKS.includes(id);
-    // `known` changes after each map update, so that it matches the kernel's entries even if an
-    // update fails.
+    // `known` is our copy of the kernel's entries. It is changed after each single map update, so
+    // that it still matches the kernel if a later update fails.
     const known = new Map(this.#blocks.get(address));
     this.#blocks.set(address, known);
     for (const id of known.keys()) {

@@ -21,7 +21,7 @@ const REPLIES: MapShape = {
 export class OtherReplies {
   readonly map = createMap(REPLIES);
   readonly #groups: SolicitedGroups;
-  /** By address, the interfaces that have an entry. */
+  /** For each VIP, the indexes of the interfaces that have an entry in the map `replies`. */
   readonly #indexes = new Map<string, Set<number>>();
 
   constructor(groups: SolicitedGroups) {

@@ -1,7 +1,8 @@
 /**
- * Loads the *responder* (responder.bpf.c) and fills its maps. It is the eBPF program that answers
- * ARP and NDP for Service VIPs, and fences them. It shares no program and no map with the
- * control-plane fence, so it can fail alone, and a cluster without pools never loads it.
+ * Loads the *responder* (responder.bpf.c) and fills its maps. The responder is the eBPF program
+ * that answers ARP and NDP for Service VIPs, and fences them. It shares no program and no map with
+ * the fence of the control-plane VIP. So a failure of the responder does not affect that VIP, and a
+ * cluster without pools never has to load the responder.
  */
 
 import { defined } from '../../base/assert.ts';
@@ -56,8 +57,9 @@ function hash(name: string, keyBytes: number, valueBytes: number, maxEntries: nu
 }
 
 /**
- * The map of struct service_vip. It has room for the largest number of Service VIPs, plus a batch
- * of new ones that replace some of them.
+ * The map with one struct service_vip for each VIP. It has room for the maximum number of Service
+ * VIPs, and for some more, so that new VIPs can be added before those that they replace are
+ * removed.
  */
 const VIPS = hash('holdfast_svc', KEY_BYTES, 92, 4_352);
 const CLAIMS = hash('holdfast_claims', KEY_BYTES, 8, 256);
@@ -69,8 +71,9 @@ const OWN_MACS: MapShape = {
 const CELLS: MapShape = { ...hash('holdfast_grant', 4, 8, CELL_COUNT), type: MapType.array };
 const NOT_HELD = Buffer.alloc(VIPS.valueBytes);
 /**
- * The interface index for a VIP that is held, but answered on no interface. It is not 0, which
- * means "not held", and equals no real index, because those are positive as signed integers.
+ * A special interface index for a VIP that this host holds, but answers for on no interface. The
+ * value 0 cannot be used, because it means "not held". This value never equals a real index,
+ * because real ones are below 2^31.
  */
 const NO_INTERFACE = 0xffff_ffff;
 const HOLD_MODE_VALUES = { kept: 1, adopted: 2 } as const;
@@ -83,8 +86,8 @@ export const ebpfResponders: ResponderHost = {
 
 /** Detaches any agent's responder. Returns descriptions of what was removed. */
 export function removeResponder(): string[] {
-  // Egress is removed first. It gives pods' packets a VIP as their source, and only the responder
-  // keeps those from leaving a host that does not hold the VIP.
+  // Remove the egress rules before the responder. They give pods' packets a VIP as their source,
+  // and only the responder stops such packets from leaving a host that does not hold the VIP.
   return [...removeEgress(), ...detachResponders(() => true)];
 }
 
@@ -140,17 +143,24 @@ class EbpfResponder implements Responder {
     const load = (): number => loadClassifier(code, RESPONDER_FILTER.programName);
     return new Attachment({ filter: RESPONDER_FILTER, direction, load });
   });
-  /** Attaching and detaching are slow, so an interface keeps the program until `disarm`. */
+  /**
+   * The interfaces that have the program. Attaching and detaching are slow, so an interface keeps
+   * the program until `disarm` is called, even if no VIP uses it any more.
+   */
   readonly #attached = new Set<number>();
   #inUse: readonly number[] = [];
-  /** The interface on which the responder last could not run first. */
+  /**
+   * The interface on which another program's filter was last found to run before the responder, or
+   * null.
+   */
   #blocked: number | null = null;
   /** The map key of each VIP that the responder fences, whether or not this host holds it. */
   readonly #armed = new Map<string, Uint8Array>();
   #ownMacs: ReadonlySet<string> = new Set();
   /**
-   * Whether the previous agent's responder still serves, and this one waits for `activate`.
-   * Meanwhile `#attached` lists the interfaces where it will be attached.
+   * Whether this responder is only being prepared, while that of the previous agent still handles
+   * the traffic. `activate` ends that state. Until then, `#attached` lists the interfaces to which
+   * this responder will be attached.
    */
   #isStaged: boolean;
 
@@ -203,9 +213,9 @@ class EbpfResponder implements Responder {
   }
 
   /**
-   * Throws if another program's tc filter runs before the responder, where it could hide packets
-   * from the fence. That can happen on kernels without TCX, where some kinds of filter cannot be
-   * overtaken.
+   * Throws if another program's tc filter runs before the responder, because that filter could let
+   * a VIP's packets bypass the responder's fence. This can happen on kernels without TCX, the
+   * successor to tc filters. There, the responder cannot be placed ahead of some kinds of filter.
    */
   #requireFirst(index: number): void {
     const isBlocked = (each: Attachment): boolean => !each.hasTcx && each.isOutranked(index);
@@ -228,8 +238,9 @@ class EbpfResponder implements Responder {
   }
 
   /**
-   * Attaches the program to an interface that is not in `#attached`. It does so even if the program
-   * is still there, because after `disarm` it may be about to be detached.
+   * Attaches the program to an interface, unless `#attached` lists it. An unlisted interface may
+   * still have the program in the kernel, because `disarm` has not yet finished detaching it. The
+   * program is attached again in that case too.
    */
   #attach(index: number): void {
     if (this.#attached.has(index)) return;
@@ -318,8 +329,8 @@ class EbpfResponder implements Responder {
 
   leave(vips: readonly VipPlacement[]): void {
     this.shut();
-    // Clear the grant, so that the responder gives a VIP up if another host claims it. It does that
-    // only for VIPs without a grant.
+    // Clear the grant, so that the responder gives a VIP up if another host claims it. While it has
+    // a grant, the responder does not yield to such claims.
     this.#grant.clear();
     this.egress.leave(new Set(vips.map(({ address }) => address)));
     this.arm(vips);

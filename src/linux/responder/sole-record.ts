@@ -1,7 +1,8 @@
 /**
- * A file that lists this host's *sole* VIPs, for the next agent and for `holdfast cleanup`. No
- * other member can hold such a Service VIP, so the responder, the eBPF program that answers for it,
- * keeps it even without an agent.
+ * A file that lists this host's *sole* VIPs: the Service VIPs that no other member can hold. Since
+ * they cannot move, the responder, the eBPF program for Service VIPs, goes on answering for them
+ * while no agent runs. The next agent and `holdfast cleanup` read the file to learn which VIPs
+ * those are.
  */
 import { readFileSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -32,8 +33,9 @@ export function soleRecord(dataDir: string): SoleRecord {
     set(addresses) {
       if (addresses === latest) return writes;
       latest = addresses;
-      // The file is written in the background, because this thread renews the lease. A failure is
-      // ignored, because at worst it interrupts these VIPs once.
+      // The file is written in the background, so that a slow disk cannot keep this thread from
+      // renewing the lease. A failed write is ignored, because the worst result is one interruption
+      // of these VIPs.
       writes = writes.then(() => write(addresses)).catch(() => undefined);
       return writes;
     },

@@ -1,6 +1,7 @@
 /**
- * Memberships in the solicited-node multicast groups of IPv6 VIPs. Without them, NICs and switches
- * with MLD snooping discard the neighbor solicitations. They end with the process.
+ * Makes this host join the solicited-node multicast group of each IPv6 VIP. Neighbor solicitations
+ * for a VIP are sent to that group, and NICs and switches with MLD snooping would discard them if
+ * the host had not joined it. The kernel leaves the groups when this process ends.
  */
 import { defined } from '../../base/assert.ts';
 import { parseIp } from '../../base/ip.ts';
@@ -29,7 +30,11 @@ export class SolicitedGroups {
   readonly #sockets: GroupSocket[] = [];
   readonly #joined = new Map<string, { readonly owner: GroupSocket; readonly request: Buffer }>();
 
-  /** @param id names the membership, which replaces an earlier one of that name */
+  /**
+   * Joins the group of `address` on the interface `index`.
+   *
+   * @param id a name for this membership. An earlier membership with the same name is replaced.
+   */
   join(address: string, index: number, id = address): void {
     const suffix = defined(parseIp(address), `address ${address}`).subarray(PREFIX.length);
     // struct ipv6_mreq
@@ -40,8 +45,9 @@ export class SolicitedGroups {
       const result = setSocketOption(fd, IPPROTO_IPV6, IPV6_JOIN_GROUP, request, request.length);
       check(result, `join the solicited-node group of ${address}`);
     };
-    // Several VIPs may share a group, but a socket can join it only once (EADDRINUSE). Each then
-    // uses a different socket, so the kernel stays in the group until the last of them has left.
+    // Several VIPs may share a group, but one socket can join a group only once (EADDRINUSE). So
+    // each of those VIPs joins on a different socket, and the host stays in the group until the
+    // last of them has left.
     for (let at = 0; ; at++) {
       const owner = this.#sockets[at] ?? this.#open();
       if (owner.count >= GROUPS_PER_SOCKET) continue;

@@ -1,6 +1,7 @@
 /**
- * A file that tells the next agent that the responder, the eBPF program that this agent leaves
- * attached, may still be spreading a Service's connections over the nodes.
+ * Maintains a file that tells the next agent that Service connections may still be spread over the
+ * nodes. Spreading is done by the responder, an eBPF program that stays attached and keeps working
+ * after this agent has exited.
  */
 import { existsSync } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
@@ -20,8 +21,9 @@ export function spreadMarker(dataDir: string): SpreadMarker {
   let writes: Promise<void> = Promise.resolve();
   return {
     set(isSpreading) {
-      // The file is written in the background, because this thread renews the lease. A failure is
-      // ignored, because the file is only a hint.
+      // The file is written in the background, so that a slow disk cannot keep this thread from
+      // renewing the lease. A failed write is ignored, because the file is only a hint to the next
+      // agent.
       writes = writes
         .then(() => (isSpreading ? writeFile(path, '', { mode: 0o600 }) : rm(path)))
         .catch(() => undefined);

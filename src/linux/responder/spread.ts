@@ -29,8 +29,8 @@ const SLOTS = 2_048;
 const MAX_NODES = 128;
 const EPOCHS = 2 ** 15;
 /**
- * The most members that a search can ask. It counts its steps in the packet's TTL, which has room
- * for no more.
+ * The most members that one search for a connection can ask. The search counts its steps in the
+ * packet's TTL field, which has no values left for more steps.
  */
 const USABLE_STEPS = 54;
 const HASHED_NODE = 1;

@@ -21,7 +21,10 @@ const SINGLE_HOP_PORT = 3784;
 const MULTIHOP_PORT = 4784;
 const sourcePorts = [49152, 65535] as const;
 const MAX_BIND_ATTEMPTS = 100;
-/** linux/filter.h: offsets from here are relative to the IP header. */
+/**
+ * A socket filter adds this to an offset in order to count from the start of the IP header
+ * (linux/filter.h).
+ */
 const SKF_NET_OFF = -0x100000;
 
 type OnPacket = (packet: Buffer) => void;
@@ -38,18 +41,19 @@ export interface BfdSocket {
 
 interface Listener {
   readonly socket: Socket;
-  /** By the peer's address. */
+  /** The callback for each peer's packets, by the peer's address. */
   readonly receivers: Map<string | null, OnPacket>;
 }
 
 export class BfdSockets {
-  /** By local address and port. */
+  /** The receiving sockets, by local address and port. */
   readonly #listeners = new Map<string, Listener>();
 
   open(peer: Peer, localAddress: string, onPacket: OnPacket): BfdSocket {
     const port = peer.multihop ? MULTIHOP_PORT : SINGLE_HOP_PORT;
-    // The key includes the interface index of a link-local address, because an interface that is
-    // recreated keeps its name but gets a new index, and needs a new listener.
+    // For a link-local address, the key includes the interface's index instead of its name. An
+    // interface that is recreated keeps its name but gets a new index, so it gets a new key and
+    // with it the new listener that it needs.
     const key = scopedAddress(localAddress, port).join();
     const { ip } = splitZone(peer.address);
     const target = scopedAddress(peer.address, port);
@@ -59,7 +63,8 @@ export class BfdSockets {
       this.#listeners.set(key, listener);
       listener.receivers.set(ip, onPacket);
       return {
-        // A failed send is packet loss, which BFD detects.
+        // A send error is ignored. It has the same effect as a lost packet, which the BFD session
+        // detects.
         send: (packet) => void sendTo(fd, packet, packet.length, 0, target, target.length),
         close: () => {
           closeFd(fd);
@@ -74,9 +79,10 @@ export class BfdSockets {
 }
 
 /**
- * A session must keep its source port (RFC 5881, section 4), also when the next process resumes it
- * after a graceful restart. The port is therefore derived from the two addresses. If another socket
- * has that port, every process tries the same further ports in the same order.
+ * Binds a session's socket to its source port. A session must keep that port (RFC 5881, section 4),
+ * even when a new process resumes the session after a graceful restart. So the port is derived from
+ * the local and the peer's address, and every process computes the same one. If it is taken, every
+ * process also tries the same further ports in the same order.
  */
 function bindSourcePort(fd: number, localAddress: string, peer: Peer): void {
   const ports = prng(hashOf(`${localAddress} ${peer.address}`));
@@ -105,7 +111,8 @@ function listen(address: string, port: number): Listener {
     socket.on('message', (packet, from) =>
       receivers.get(canonicalIp(splitZone(from.address).ip))?.(packet),
     );
-    // A failed receive is packet loss, which BFD detects.
+    // A receive error is ignored. It has the same effect as a lost packet, which the BFD session
+    // detects.
     socket.on('error', () => undefined);
     socket.bind({ fd });
     return { socket, receivers };
@@ -113,8 +120,9 @@ function listen(address: string, port: number): Listener {
 }
 
 /**
- * Drops packets whose TTL is below 255, because a router has forwarded them. This needs a socket
- * filter, because IP_MINTTL applies to TCP only and Node.js does not report the TTL.
+ * Makes the socket drop packets whose TTL is below 255. Single-hop BFD peers send with 255, so a
+ * lower TTL means that a router has forwarded the packet. This needs a socket filter, because
+ * IP_MINTTL applies to TCP only and Node.js does not report the TTL.
  */
 function dropForwardedPackets(fd: number, isSix: boolean): void {
   const program = isSix ? hopLimitFilter : ttlFilter;

@@ -29,8 +29,8 @@ const IFA_F_TEMPORARY = 0x01;
 const IFA_F_DEPRECATED = 0x20;
 const IFA_F_TENTATIVE = 0x40;
 /**
- * The pause after a large read. It limits the CPU time that a peer which sends a full routing table
- * can take from BFD and other sessions.
+ * How long reading pauses after a large read. Without the pause, a peer that sends a full routing
+ * table could take the CPU time that BFD and the other BGP sessions need.
  */
 const READ_PAUSE_MS: Millis = 5;
 const BULK_BYTES = 4096;
@@ -42,7 +42,7 @@ const BULK_BYTES = 4096;
 const MIN_SEND_TIMEOUT_MS: Millis = 30_000;
 
 interface Peer {
-  /** With its zone if it is link-local. */
+  /** The peer's address. A link-local address includes its interface, as in `fe80::1%eth1`. */
   readonly address: string;
   readonly port: number;
   readonly sourceAddress?: string;
@@ -64,8 +64,9 @@ export interface Connection {
   /** Whether the TCP handshake has completed. Data sent earlier is queued. */
   isConnected(): boolean;
   /**
-   * The next hop to announce for each address family. It is the connection's local address if that
-   * is of the family and not link-local, and otherwise another address of the same interface.
+   * The next hop to announce for each address family. Normally that is the connection's local
+   * address. If that address is link-local, or belongs to the other family, another address of the
+   * same interface is used.
    */
   nextHops(): NextHops;
   send(bytes: Buffer): void;
@@ -96,8 +97,9 @@ export function connectBgp(
   socket.on('end', () => closed('EOF'));
   socket.on('data', (bytes: Buffer) => {
     if (isClosed) return;
-    // Pause only after large reads. A small one may be followed by the peer's NOTIFICATION, which a
-    // reset during the pause would discard.
+    // Pause only after large reads. A small read may be followed by a NOTIFICATION, in which the
+    // peer says why it ends the session. If the peer reset the connection during a pause, that
+    // message would be lost unread.
     if (bytes.length > BULK_BYTES) {
       socket.pause();
       clock.after(READ_PAUSE_MS, () => socket.resume());
@@ -112,7 +114,8 @@ export function connectBgp(
       try {
         nextHops = nextHopsOf(localAddress, interfaceAddresses(localAddress));
       } catch {
-        // A dump can fail while addresses change. The previous result stays in use.
+        // Listing the host's addresses can fail while they change. Keep using the next hops that
+        // were found last time.
       }
       return nextHops;
     },
@@ -165,10 +168,10 @@ function nextHopsOf(local: string, rows: readonly AddressRow[]): NextHops {
 }
 
 /**
- * Chooses a next hop: the oldest address that is neither deprecated nor temporary, if there is one.
- * Deprecated addresses come last because, after a prefix change, the old address stays for hours
- * although the router no longer routes it. /32 and /128 addresses are skipped, because they may be
- * VIPs.
+ * Chooses a next hop among an interface's addresses. It prefers the oldest address that is neither
+ * deprecated nor temporary. A deprecated address is a poor choice, because after a prefix change
+ * the old address stays for hours, although the router no longer routes it. /32 and /128 addresses
+ * are never chosen, because they may be VIPs.
  */
 function bestAddress(rows: readonly AddressRow[], family: IpFamily): string | null {
   const usable = rows.filter(

@@ -1,6 +1,7 @@
 /**
  * The UDP listeners of a VIP. They are bound to the VIP itself, even while another host holds it,
- * so that replies have it as their source. Otherwise conntrack could not reverse the NAT.
+ * so that their replies have the VIP as their source. With any other source, conntrack would not
+ * recognize a reply, and could not undo the NAT that redirected the request to the listener.
  */
 import { OperatingError } from '../../base/errors.ts';
 import type { Fd, ListenerSockets } from '../../lb/tcp/sockets.ts';
@@ -24,7 +25,10 @@ const DATAGRAM = 2 | 0x800 | 0x80000;
 const IP_TRANSPARENT = 19;
 const IPV6_TRANSPARENT = 75;
 const ONE = Uint8Array.of(1, 0, 0, 0);
-/** RFC 863; nothing is ever sent there. */
+/**
+ * The port of the discard service (RFC 863). A socket is connected to it only in order to refuse
+ * other datagrams, and nothing is ever sent there.
+ */
 const DISCARD_PORT = 9;
 
 /** @param address the VIP to bind to */
@@ -56,8 +60,9 @@ export function createDatagramListeners(address: string): ListenerSockets {
 function boundSocket(address: string, port: number): Fd {
   const isSix = address.includes(':');
   const fd = check(socket(isSix ? AF_INET6 : AF_INET, DATAGRAM, 0), 'open a socket');
-  // A transparent socket can bind the VIP while another host holds it. A failure for lack of the
-  // capability is ignored, because binding a local address still works.
+  // A transparent socket can bind the VIP even while another host holds it. Setting that option
+  // needs a capability. A failure is ignored, because the socket can still bind an address that
+  // this host has.
   if (isSix) setSocketOption(fd, IPPROTO_IPV6, IPV6_TRANSPARENT, ONE, ONE.length);
   else setSocketOption(fd, IPPROTO_IP, IP_TRANSPARENT, ONE, ONE.length);
   setSocketOption(fd, SOL_SOCKET, SO_REUSEPORT, ONE, ONE.length);

@@ -1,4 +1,7 @@
-/** Moves a connection out of this thread's event loop, which Node.js offers only for processes. */
+/**
+ * Takes a connection out of this thread's event loop, so that another thread can use it. Node.js
+ * itself can pass a socket only to another process.
+ */
 import type { Socket } from 'node:net';
 import { controlFd } from '../libc.ts';
 import { socketDescriptor } from '../process/peer-cred.ts';

@@ -1,7 +1,7 @@
 /**
  * The raw sockets with which this host takes part in keepalived's election (VRRP). The kernel adds
- * the IP header and resolves the neighbor. A keepalived on this host ignores the messages, because
- * they come from its own address.
+ * the IP header and finds the recipient's MAC. If keepalived also runs on this host, it ignores
+ * these messages, because they come from its own address.
  */
 import { OperatingError } from '../../base/errors.ts';
 import { inSubnet, ipFamily } from '../../base/ip.ts';
@@ -46,7 +46,10 @@ interface Election {
   readonly interface: string;
   readonly source: string | null;
   readonly addresses: readonly string[];
-  /** Empty for multicast. */
+  /**
+   * The addresses of the other hosts in the election, if it uses unicast. The list is empty if it
+   * uses multicast.
+   */
   readonly peers: readonly string[];
 }
 
@@ -120,7 +123,10 @@ function onLink(address: string, index: number): Uint8Array {
   return bytes;
 }
 
-/** The source address that keepalived uses: the first for IPv4, the link-local one for IPv6. */
+/**
+ * The source address that keepalived would use on this interface: the first address for IPv4, and
+ * the link-local address for IPv6.
+ */
 function ownAddress(index: number, isSix: boolean, vips: readonly string[]): string | null {
   using netlink = new NetlinkSocket(NETLINK_ROUTE);
   const own = listAddresses(netlink).filter(

@@ -28,7 +28,8 @@ export class ReadinessWatch {
   readonly #fds = new Set<number>();
   #foundAt: Millis = Number.NEGATIVE_INFINITY;
   /**
-   * The timer of the next poll. It is set only under load, while the sockets' signals are disabled.
+   * The timer of the next poll. It is set only under load, when the sockets' signals are disabled
+   * and they are polled at a fixed interval instead.
    */
   #timer: Timer | null = null;
 
@@ -45,7 +46,7 @@ export class ReadinessWatch {
     this.#fds.add(fd);
     if (this.#timer !== null) return;
     setAsync(fd, true);
-    // Data that arrived earlier raised no signal.
+    // Poll once now, because data that arrived before the signal was enabled has raised no signal.
     this.#deps.clock.after(0, () => this.signaled());
   }
 
@@ -67,11 +68,12 @@ export class ReadinessWatch {
     const now = clock.now();
     const isBusy = now - this.#foundAt < everyMs;
     this.#foundAt = now;
-    // Keep polling after data, because any that is left raises no new signal.
+    // If the poll found data, keep polling. It reads only one batch, and any data that is left
+    // would raise no new signal.
     if (poll() || isBusy) this.#takeTurns();
   }
 
-  /** Disables signals until a poll finds nothing. */
+  /** Switches from signals to polling at a fixed interval, until a poll finds nothing. */
   #takeTurns(): void {
     for (const fd of this.#fds) setAsync(fd, false);
     this.#pollLater();
@@ -85,7 +87,8 @@ export class ReadinessWatch {
         return;
       }
       for (const fd of this.#fds) setAsync(fd, true);
-      // Data that arrived between the last poll and enabling the signals raised no signal.
+      // Poll once more, because data that arrived after the last poll, but before the signals were
+      // enabled again, has raised no signal.
       this.signaled();
     });
   }

@@ -1,7 +1,8 @@
 /**
- * Finds the BGP router at the other end of an unnumbered link, one with only IPv6 link-local
- * addresses, by its router advertisements (RFC 4861). The router learns this host's link-local
- * address the same way, and refuses a session until then.
+ * Finds the BGP router at the other end of an *unnumbered* link, which has only IPv6 link-local
+ * addresses. The router's address is learned from its router advertisements (RFC 4861). This host
+ * sends advertisements too, because the router learns this host's address in the same way, and
+ * refuses a BGP session until it has.
  */
 import { OperatingError } from '../../base/errors.ts';
 import { formatIp, isLinkLocal6 } from '../../base/ip.ts';
@@ -30,9 +31,10 @@ export class RouterDiscovery {
   readonly #routers = new Map<number, string>();
 
   /**
-   * Advertises this host and solicits the router, whose answer the next call reads.
+   * Looks for the router on the named interface. Each call sends this host's advertisement and a
+   * router solicitation. It does not wait for the router's answer, which a later call reads.
    *
-   * @returns the router's address with its zone
+   * @returns the router's address with its interface, as in `fe80::1%eth1`
    * @throws if no router has advertised itself yet
    */
   find(name: string): string {
@@ -78,7 +80,10 @@ function open(): number {
   });
 }
 
-/** The kernel adds the checksum. A failed send is repeated with the next connection attempt. */
+/**
+ * Sends an ICMPv6 message, to which the kernel adds the checksum. A failure is ignored, because the
+ * next attempt to connect to the router sends the message again.
+ */
 function send(fd: number, packet: Buffer, group: string): void {
   const target = scopedAddress(group, 0);
   sendTo(fd, packet, packet.length, 0, target, target.length);

@@ -11,7 +11,10 @@ const socketTypes = { tcp: [0x80801, 0], udp: [0x80802, 0], icmp6: [0x80803, 58]
 const ipv4 = { domain: AF_INET, level: 0, ttl: 2, trafficClass: 1 };
 const ipv6 = { domain: AF_INET6, level: 41, ttl: 16, trafficClass: 67 };
 const DSCP_CS6 = 0xc0;
-/** Proves to the receiver that no router forwarded the packet (GTSM, RFC 5082). */
+/**
+ * The highest TTL. Each router lowers a packet's TTL, so a packet that arrives with this value
+ * cannot have been forwarded (GTSM, RFC 5082).
+ */
 export const MAX_TTL = 255;
 
 /** Opens a socket in the family of `address`, and closes it again if `setUp` throws. */

@@ -67,12 +67,16 @@ const MSG_NOSIGNAL = 0x4000;
 const SHUT_WR = 1;
 const SHUT_RDWR = 2;
 
-/** As many handshakes as a burst of reconnecting clients needs; the kernel caps it at somaxconn. */
+/**
+ * How many connections may wait to be accepted. It is large enough for a burst of reconnecting
+ * clients. The kernel caps it at somaxconn.
+ */
 const BACKLOG = 4_096;
 /**
- * A connection ends after 30 s without a reply, idle or not. Keepalive starts after 20 s and sends
- * two probes 5 s apart. Sent data has the same time to be acknowledged (RFC 5482), and the kernel
- * applies that limit to both cases (tcp(7)).
+ * A connection ends after 30 s without a reply from its peer. On an idle connection, keepalive
+ * starts after 20 s and sends two probes 5 s apart. On a busy one, sent data must be acknowledged
+ * within the same 30 s (the user timeout of RFC 5482). The kernel applies that timeout to
+ * unanswered keepalive probes too (tcp(7)).
  */
 const KEEP_ALIVE_SECONDS = 20;
 const KEEP_ALIVE_INTERVAL_SECONDS = 5;
@@ -82,7 +86,10 @@ const USER_TIMEOUT_MS = 30_000;
 /** bits/fcntl-linux.h */
 const F_SETPIPE_SZ = 1031;
 const SPLICE_MOVE_NONBLOCK = 1 | 2;
-/** The default limit for unprivileged processes (pipe-max-size in proc_sys_fs(5)). */
+/**
+ * The size that we request for a pipe. It is the most that an unprivileged process may have by
+ * default (pipe-max-size in proc_sys_fs(5)).
+ */
 const PIPE_BYTES = 1024 * 1024;
 
 /** sys/epoll.h */
@@ -93,7 +100,11 @@ const EPOLLOUT = 0x4;
 const EPOLLRDHUP = 0x2000;
 const EPOLLET = 0x8000_0000;
 const EVENTS = 512;
-/** struct epoll_event is packed on x86-64 alone (linux/eventpoll.h). */
+/**
+ * The size of struct epoll_event and the offset of its data, in 32-bit words. They depend on the
+ * CPU, because the struct has no padding on x86-64, but has on other architectures
+ * (linux/eventpoll.h).
+ */
 const EVENT_WORDS = process.arch === 'x64' ? 3 : 4;
 const DATA_WORD = process.arch === 'x64' ? 1 : 2;
 
@@ -123,8 +134,10 @@ export function tuneConnection(connection: Socket): void {
 }
 
 /**
- * @param offers the map in which listeners register, if an sk_lookup program directs the VIP's
- *   connections to them (bpf/steering.ts)
+ * Creates the functions that open TCP listeners.
+ *
+ * @param offers an eBPF map in which each listener registers itself. It is given if an sk_lookup
+ *   program directs the VIP's connections to the listeners (bpf/steering.ts), and null otherwise.
  */
 export function createListenerSockets(offers: Fd | null = null): ListenerSockets {
   const withdrawals = new Map<Fd, () => void>();
@@ -162,14 +175,17 @@ export function createListenerSockets(offers: Fd | null = null): ListenerSockets
   };
 }
 
-/** Bound to every address of both families, or of IPv4 alone where there is no IPv6. */
+/**
+ * Opens a socket that is bound to `port` on all IPv4 and IPv6 addresses. On a host without IPv6, it
+ * is bound to the IPv4 addresses only.
+ */
 function boundSocket(port: number): Fd {
   const six = socket(AF_INET6, STREAM, 0);
   const fd = six >= 0 ? six : check(socket(AF_INET, STREAM, 0), 'open a socket');
   if (six >= 0) setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
-  // SO_REUSEPORT lets only this user's sockets share the port, including those that an earlier
-  // process left in TIME_WAIT. SO_REUSEADDR is not used here, because it would let any user bind
-  // the port while nothing listens on it.
+  // With SO_REUSEPORT, the port can be bound even if an earlier process has left sockets in
+  // TIME_WAIT on it, but only by the same user. SO_REUSEADDR is not used here, because it would let
+  // any user bind the port while nothing listens on it.
   setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1);
   const address = socketAddress(six >= 0 ? '::' : '0.0.0.0', port);
   if (bind(fd, address, address.length) === 0) return fd;
@@ -236,7 +252,10 @@ export function createStreamSockets(): StreamSockets {
   };
 }
 
-/** Caches the address of the last buffer, which nearly all connections share. */
+/**
+ * Returns a function that gives a buffer's memory address. It caches the last result, because
+ * nearly all connections use the same buffer.
+ */
 function rememberAddress(): (bytes: Uint8Array) => number {
   let known: Uint8Array | null = null;
   let address = 0;
@@ -253,7 +272,10 @@ function orErrno(result: number): Result {
   return result < 0 ? -lastErrno() : result;
 }
 
-/** Dotted IPv4, also for IPv4-mapped addresses; IPv6 in uncompressed hexadecimal. */
+/**
+ * Formats the IP address in a socket address. IPv4 and IPv4-mapped addresses are written in dotted
+ * form, and other IPv6 addresses in uncompressed hexadecimal.
+ */
 function textOf(address: Uint8Array): string {
   const family = (address[0] ?? 0) | ((address[1] ?? 0) << 8);
   if (family === AF_INET) return address.subarray(4, 8).join('.');

@@ -1,9 +1,11 @@
 /**
- * TCP loss recovery between members. A peer that disappears is dropped after a few seconds, and
- * lost segments are retransmitted early. The kernel's minimum RTO of 200 ms is as long as a short
- * lease, while 20 ms is plenty on a LAN. Linux 6.15 allows setting it per socket (linux/tcp.h). On
- * older kernels, operators can set it per route (`rto_min`) or, since 6.11, globally
- * (`net.ipv4.tcp_rto_min_us`).
+ * Tunes the TCP connections between members, so that a peer that disappears is dropped after a few
+ * seconds, and lost segments are retransmitted early.
+ *
+ * The kernel's minimum retransmission timeout (RTO) of 200 ms is as long as a short lease, so one
+ * lost segment could let the lease expire. On a LAN, 20 ms is plenty. Linux 6.15 allows setting the
+ * minimum per socket (linux/tcp.h). On older kernels, operators can set it per route (`rto_min`)
+ * or, since 6.11, globally (`net.ipv4.tcp_rto_min_us`).
  */
 import type { Socket } from 'node:net';
 import type { Millis } from '../../base/clock.ts';

@@ -26,23 +26,28 @@ export class Wakeup {
     this.#rung = new Int32Array(this.ends.rung);
   }
 
-  /** May be called from any thread. Repeated rings are coalesced. */
+  /**
+   * Wakes the waiting thread. It may be called from any thread. Several calls before that thread
+   * looks count as one.
+   */
   ring(): void {
     this.note();
     writeBytes(this.ends.fd, ONE, ONE.length);
   }
 
   /**
-   * Records a wakeup in shared memory. A thread that finds the descriptor readable calls this, so
-   * that {@link wasSignaled} reports the wakeup and drains the descriptor.
+   * Sets the flag in shared memory that {@link wasSignaled} checks. Besides {@link ring}, a thread
+   * calls this when it finds the eventfd readable. `wasSignaled` then reports the wakeup and
+   * empties the eventfd, which it does only if the flag is set.
    */
   note(): void {
     Atomics.store(this.#rung, 0, 1);
   }
 
   /**
-   * Whether there was a ring since the last call. Senders post their message before they ring, so
-   * it is available by now. A ring during this call is reported again by the next.
+   * Whether {@link ring} has been called since the last call of this method. A sender posts its
+   * message before it rings, so if the answer is true, the message can be read. If a ring happens
+   * during this call, the next call reports it again.
    */
   wasSignaled(): boolean {
     if (Atomics.exchange(this.#rung, 0, 0) === 0) return false;

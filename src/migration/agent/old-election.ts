@@ -11,8 +11,9 @@ import type { MigrationRecord } from '../record.ts';
 import { type OpenElectionSocket, VrrpAdvertiser } from '../vrrp-advertiser.ts';
 
 /**
- * How often to check whether this host must advertise. This is often enough, because a VRRP backup
- * waits at least three advertisement intervals before it takes over.
+ * How often to check whether this host has become the holder and must send advertisements. Once a
+ * second is enough, because keepalived on the other hosts takes the VIP only after it has missed at
+ * least three advertisements.
  */
 export const POLL_EVERY_MS: Millis = 1_000;
 

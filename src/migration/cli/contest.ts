@@ -1,6 +1,7 @@
 /**
- * Wins the election of the tool that Holdfast replaces, so that this old tool releases the VIP. The
- * election is VRRP for keepalived, and a Kubernetes Lease for kube-vip.
+ * During a migration, makes this host win the election of the *old tool*, the one that Holdfast
+ * replaces, so that the old tool releases the VIP. The election is VRRP for keepalived, and a
+ * Kubernetes Lease for kube-vip.
  */
 
 import { openElectionSocket } from '../../linux/sockets/election-socket.ts';
@@ -16,11 +17,11 @@ export interface Contest {
   /** Why the old tool on other hosts may not see that this host has won, or null. */
   readonly problem: string | null;
   /**
-   * Call before this process exits. It does not give up the election, so the old tool on other
-   * hosts still does not take the VIP.
+   * Stops this process's part in the election. Call it before the process exits. This host remains
+   * the winner, so the old tool on other hosts still does not take the VIP.
    */
   leave(): Promise<void>;
-  /** Lets this host's old tool win next. */
+  /** Gives up the election in such a way that the old tool on this host wins it next. */
   handBack(): Promise<void>;
 }
 
@@ -41,8 +42,8 @@ export async function openContest(
   return {
     begin: () => holder.hold(),
     leave: () => holder.leave(),
-    // Write the identity of this host's kube-vip, by default its node name, into the Lease.
-    // kube-vip resumes a Lease that names it.
+    // Write the identity of this host's kube-vip, by default its node name, into the Lease as its
+    // holder. When that kube-vip finds its own name there, it continues as the leader.
     handBack: () => holder.handTo(lease.identity ?? node.toLowerCase()),
     get problem() {
       return holder.problem;
@@ -51,8 +52,8 @@ export async function openContest(
 }
 
 /**
- * The contest for keepalived. `leave` can simply stop advertising, because the agent on the VIP's
- * holder continues to do so (agent/old-election.ts).
+ * Takes part in keepalived's VRRP election. `leave` can simply stop sending advertisements, because
+ * the agent on the VIP's holder goes on sending them (agent/old-election.ts).
  */
 function byVrrp(speaker: VrrpAdvertiser): Contest {
   return {

@@ -1,4 +1,7 @@
-/** Helpers that the migration steps share: the agent, its status, and the old tool's commands. */
+/**
+ * Helpers that the migration steps share. They talk to the agent, check its status, and run the
+ * commands of the *old tool*, the one that Holdfast replaces.
+ */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
 import { nowhere } from '../../base/interface-selector.ts';
@@ -21,7 +24,7 @@ export interface Wait {
   readonly withinMs: Millis;
   /** The polling interval. Set it lower if clients are waiting. */
   readonly everyMs?: Millis;
-  /** The error on timeout. */
+  /** Builds the error to throw if the condition is not met in time. */
   readonly otherwise: () => OperatingError;
 }
 
@@ -47,7 +50,7 @@ export async function waitUntil(
   }
 }
 
-/** The agent's status. It needs no quorum. */
+/** Reads the agent's own view of the status, which works even without a quorum. */
 export function readStatus({ agent }: MigrationDeps): Promise<StatusDocument> {
   return agent.status({ linearizable: false });
 }
@@ -60,8 +63,8 @@ export function hasTaken({ vips }: StatusDocument, addresses: readonly string[])
 }
 
 /**
- * Waits until each VIP has a holder. That may be any member, because this host may have been busy
- * and have passed the VIPs to another.
+ * Waits until each VIP has a holder. The holder need not be this host, which may have been too busy
+ * and have passed the VIPs to another member.
  */
 export async function waitForHolder(
   deps: MigrationDeps,

@@ -1,6 +1,6 @@
 /**
- * `migrate finish`, which cannot be rolled back. Renames the old tool's files, so that it is not
- * started again by mistake.
+ * Implements `migrate finish`, after which a migration cannot be rolled back. It renames the files
+ * of the tool that Holdfast has replaced, so that this old tool is not started again by mistake.
  */
 
 import { existsSync, renameSync } from 'node:fs';
@@ -17,10 +17,11 @@ export interface Finished {
 }
 
 /**
- * Updates the record so that `finish` keeps HAProxy or nginx if its sockets show that it still
- * serves anything but the migrated frontends. Its configuration file cannot show that: the file
- * says nothing about the addresses that clients of a wildcard listener use, about other
- * configuration files, or about changes since `migrate run`.
+ * Checks whether HAProxy or nginx still serves anything besides the migrated frontends. If it does,
+ * the migration record is updated so that `finish` leaves it running. The check looks at the
+ * program's open sockets, because its configuration file is not enough. That file does not show
+ * which addresses the clients of a wildcard listener use, what other configuration files contain,
+ * or what has changed since `migrate run`.
  */
 export async function withBalancersInUse(
   deps: MigrationDeps,

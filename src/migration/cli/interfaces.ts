@@ -1,4 +1,7 @@
-/** Where the agent will place the VIPs on this host, compared with where keepalived has them. */
+/**
+ * Compares the interfaces on which the agent will place the VIPs on this host with those on which
+ * keepalived has them.
+ */
 
 import { ipFamily } from '../../base/ip.ts';
 import { manualPath } from '../../base/manual.ts';
@@ -24,8 +27,9 @@ export async function inspectInterfaces(
   instances: readonly VrrpInstance[],
 ): Promise<Interfaces> {
   const moving = new Set(vips.map(({ address }) => address));
-  // Ignore the VIPs that the old tool has put on the interfaces. Their subnets disappear with that
-  // tool, and so must not decide the interface.
+  // The agent chooses a VIP's interface by the subnets of the host's addresses. Leave out the VIPs
+  // that keepalived has put on the interfaces, because those addresses disappear when keepalived
+  // stops.
   const links = hostLinks(clock).map((link) => {
     return { ...link, addresses: link.addresses.filter(({ address }) => !moving.has(address)) };
   });

@@ -14,8 +14,8 @@ import { blocker, type Remark } from '../../source.ts';
 import { withVipServices } from './pool-edits.ts';
 
 /**
- * Holdfast ignores this annotation, but that is no obstacle to a migration, because it only names
- * the Lease of kube-vip's election.
+ * An annotation of kube-vip that Holdfast ignores. A Service that has it can still be migrated,
+ * because the annotation only names the Lease for kube-vip's own election.
  */
 const leaseAnnotation = 'kube-vip.io/leaseName';
 
@@ -36,8 +36,9 @@ export interface ControlPlane {
 }
 
 /**
- * Predicts which of the old tool's Services keep their addresses. If `old.defaults` is set, as it
- * is for kube-vip, new pools with those settings are made for addresses that are outside all pools.
+ * Predicts which Services of the load balancer that Holdfast replaces keep their addresses. An
+ * address may be outside all pools. If `old.defaults` is set, as it is for kube-vip, a new pool
+ * with those default settings is made for such an address.
  */
 export function adoptionOf(
   old: OldServices & { readonly defaults?: PoolDefaults },
@@ -114,8 +115,9 @@ export function adoptionOf(
     });
     if (service.egress && why) remarks.push(blocker(object, what, `loses its egress: ${why}`));
   }
-  // When migrating from a tool other than kube-vip, report the Services annotated with
-  // `kube-vip.io/ignore`. MetalLB serves them, but Holdfast honors the annotation and would not.
+  // When migrating from a tool other than kube-vip, report the Services with the annotation
+  // `kube-vip.io/ignore`. MetalLB disregards that annotation and serves them. Holdfast honors it,
+  // so they would no longer be served after the migration.
   for (const { object, service } of old.defaults === undefined ? all : []) {
     if (!service.isIgnored || service.ingress.length === 0) continue;
     const why = 'Holdfast would not serve it; remove its annotation kube-vip.io/ignore';
@@ -125,8 +127,9 @@ export function adoptionOf(
 }
 
 /**
- * The interface for a pool that is made for this Service's address: the one that the Service names
- * if that is usable, and otherwise the default.
+ * Chooses the interface of a new pool for this Service's address. It is the interface that the
+ * Service names, if that name is valid and the pool is not routed. Otherwise it is the default
+ * interface.
  */
 function interfaceOf({ interface: name = '' }: Service, defaults: PoolDefaults): string | null {
   const isUsable = /^[\w.-]{1,15}$/.test(name) && name !== nowhere && !defaults.announce;

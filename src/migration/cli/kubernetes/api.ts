@@ -17,7 +17,7 @@ const MAX_PAGES = 1_000;
 
 export class ClusterApi {
   readonly ask: AskApi;
-  /** The name or address in the kubeconfig. */
+  /** The API server's host name or address, as given in the kubeconfig. */
   readonly host: string | undefined;
   readonly #clock: Clock;
 
@@ -41,7 +41,10 @@ export class ClusterApi {
     throw new OperatingError({ code, message, hint });
   }
 
-  /** Null if the object does not exist. PATCH sends a JSON merge patch. */
+  /**
+   * Sends a request and returns the object in the reply, or null if the object does not exist. A
+   * PATCH is sent as a JSON merge patch.
+   */
   async call(
     method: 'GET' | 'PATCH' | 'DELETE',
     path: string,
@@ -77,8 +80,9 @@ export class ClusterApi {
 }
 
 /**
- * Wraps an object from the API. Findings usually name the file that they are about. This object has
- * none, so they name it as `kind.namespace.name`.
+ * Wraps an object from the API, with a name by which the migration's findings can refer to it.
+ * Findings usually give a file name. This object comes from no file, so it is named
+ * `kind.namespace.name`.
  */
 function located(value: unknown): Field {
   const object = new Field(value, '');

@@ -11,7 +11,10 @@ import { parked, withoutIdleRouting, withoutPools, withPools } from './pool-edit
 import { currentSpec, servesPools, waitForSilence } from './service-takeover.ts';
 import { deleteWorkloads, setSuspended } from './workloads.ts';
 
-/** Returns the Services to the old tool. If `restart` fails, Holdfast serves them again. */
+/**
+ * Hands the Services back to the load balancer that Holdfast has replaced. If `restart` fails to
+ * start that load balancer, Holdfast serves them again.
+ */
 export async function returnToKubernetes(
   deps: MigrationDeps,
   { kubernetes, vips: migrated }: MigrationRecord,

@@ -1,4 +1,7 @@
-/** Reads kube-vip's or MetalLB's file, and completes it with what DNS and the cluster know. */
+/**
+ * Reads the configuration file of kube-vip or MetalLB for a migration, and adds what the file
+ * leaves open by querying DNS and the Kubernetes cluster.
+ */
 import type { V1Node } from '@kubernetes/client-node';
 import { systemClock } from '../../../base/clock.ts';
 import { describeError, OperatingError } from '../../../base/errors.ts';
@@ -31,7 +34,7 @@ export interface Inventory {
 
 export interface Inspected<T> {
   readonly tool: T;
-  /** Absent if the cluster was not read. */
+  /** What was found in the Kubernetes cluster. Absent if the cluster was not read. */
   readonly inventory?: Inventory;
 }
 
@@ -167,8 +170,9 @@ async function adopted<T extends KubernetesTool>(
   const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`;
   const objects = await api.list('Service', `/api/v1${scope}/services`);
   const { pools, kept, remarks } = adoptionOf(tool.services, objects, reserved, controlPlane);
-  // If the kubeconfig reaches the API through a control-plane VIP, its host is no sign that the API
-  // depends on a Service's address, so it is not checked.
+  // The check below reports if the API is reached through a Service's address, and looks at the
+  // kubeconfig's server for that. If that server is a control-plane VIP, it is left out, because
+  // the API does not depend on a Service for that address.
   const isVip = controlPlane?.vips.some(({ address }) => address === api.host);
   const endpoints = apiServiceFindings(objects, tool.services, isVip ? undefined : api.host);
   return {

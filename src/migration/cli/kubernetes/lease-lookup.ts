@@ -18,8 +18,8 @@ export async function writableLease(
 ): Promise<LeaseName> {
   const lease = await findLease(clock, api, installation, workload);
   const path = leasePath(lease);
-  // Test the permission by writing the Lease back unchanged. Even a conflict (409) proves that the
-  // write is allowed.
+  // Test the permission by writing the Lease back unchanged. A conflict (409) also counts as
+  // success, because the API server checks permission before it checks for conflicts.
   const { status } = await api.ask('PUT', path, (await api.call('GET', path))?.value);
   if (status === 200 || status === 409) return lease;
   throw refusal(
@@ -40,8 +40,8 @@ async function findLease(
 ): Promise<LeaseName> {
   const lease = leaseOf(settings, workload ?? object);
   if ((await api.call('GET', leasePath(lease))) !== null) return lease;
-  // Older versions of kube-vip always keep the Lease in the namespace of their setting
-  // `cp_namespace`.
+  // Also look where older versions of kube-vip keep the Lease, which is always the namespace in
+  // their setting `cp_namespace`.
   const older = { ...lease, namespace: configuredNamespace(settings) };
   const spec = settings.get('vip_leasename').text.includes('/')
     ? undefined

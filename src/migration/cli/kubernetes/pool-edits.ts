@@ -9,7 +9,10 @@ import {
 } from '../../../cluster/spec/routing.ts';
 import type { PoolSpec, Spec } from '../../../cluster/spec/spec.ts';
 
-/** A VIP or pool that is in the spec, but that no member announces. */
+/**
+ * Returns a *parked* copy of a VIP or pool: one that can be in the spec without any member
+ * announcing it.
+ */
 export function parked<T extends Announcement & Pick<PoolSpec, 'interfaces'>>(
   subject: T,
 ): Omit<Omit<T, 'interfaces'>, keyof Announcement> {
@@ -47,7 +50,10 @@ export function withVipServices<T extends Pick<Spec, 'vips'>>(
   return { ...spec, vips };
 }
 
-/** Peers that the spec already has stay as they are. */
+/**
+ * Adds the migrated BGP peers and route settings to the spec. A peer that the spec already has
+ * keeps its present settings.
+ */
 export function withRouting(spec: Spec, { bgp, routes }: RoutingSpec): Spec {
   const known = spec.bgp?.peers ?? [];
   const added = bgp?.peers.filter((peer) => !known.some((each) => isSameSession(each, peer)));
@@ -59,8 +65,9 @@ export function withRouting(spec: Spec, { bgp, routes }: RoutingSpec): Spec {
 }
 
 /**
- * Removes the BGP peers and route settings if no VIP or pool uses them. A router accepts one BGP
- * session per host, so an idle session of Holdfast's would keep the old tool from connecting.
+ * Removes the BGP peers and route settings if no VIP or pool uses them. A router accepts only one
+ * BGP session from each host, so an unused session of Holdfast's would keep kube-vip or MetalLB
+ * from connecting after a rollback.
  */
 export function withoutIdleRouting({ bgp, routes, ...spec }: Spec): Spec {
   const used = new Set(announcements(spec).map(({ announce }) => announce));

@@ -1,4 +1,8 @@
-/** Requests to the Kubernetes API, each on a new connection because the VIP may have moved. */
+/**
+ * Sends a migration's requests to the Kubernetes API. Each request uses a new connection, because
+ * the API's VIP may have moved to another host since the last one, which would leave the old
+ * connection dead.
+ */
 import type { Clock, Millis } from '../../../base/clock.ts';
 import { describeError, OperatingError } from '../../../base/errors.ts';
 import {
@@ -25,8 +29,9 @@ export type AskApi = (
 const LIMIT_MS: Millis = 3_000;
 
 export function apiClient(clock: Clock, config: ClientConfig): AskApi {
-  // The user agent differs from the controller's, because the controller uses its own to recognize
-  // the Service statuses that it has written.
+  // Use a user agent that differs from the controller's. The controller recognizes the Service
+  // statuses that it has written by its user agent, and must not take a migration's writes for its
+  // own.
   const client = new Client(config, { keepAlive: false, userAgent: 'holdfast-migrate' });
   return async (method, path, body, options) => {
     const abort = new AbortController();

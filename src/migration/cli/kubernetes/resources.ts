@@ -9,8 +9,8 @@ import type { Plan } from '../../plan.ts';
 import { blocker, note, type Remark } from '../../source.ts';
 
 /**
- * If the old configuration kept a BGP password outside a Secret, the operator is asked to create
- * one in this namespace.
+ * Holdfast's resources take a BGP password from a Secret. If the old configuration kept the
+ * password elsewhere, the operator is asked to create a Secret in this namespace.
  */
 const secretNamespace = 'kube-system';
 

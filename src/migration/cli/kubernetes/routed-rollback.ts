@@ -1,6 +1,7 @@
 /**
- * Returns routed VIPs to kube-vip in a rollback. No interface shows that kube-vip has taken a
- * routed VIP, so this probes the VIPs' frontend ports instead.
+ * Returns routed VIPs to kube-vip in a rollback. For a routed VIP, this host cannot see from any
+ * interface that kube-vip has taken it over. So this module finds out by probing the ports of the
+ * VIPs' frontends.
  */
 import { type Millis, sleep } from '../../../base/clock.ts';
 import { applyEditBy } from '../../../cli-common/spec-change.ts';
@@ -13,9 +14,9 @@ import { withoutIdleRouting } from './pool-edits.ts';
 import { currentSpec } from './service-takeover.ts';
 
 /**
- * How long to wait after removing the VIPs from the spec, before kube-vip is started. A member that
- * has not applied the change yet could still answer the probes, or remove the VIP that kube-vip
- * adds.
+ * How long to wait between removing the VIPs from the spec and starting kube-vip, so that all
+ * members can apply the change. A member that had not applied it could answer the probes in
+ * kube-vip's place, or later remove the VIP that kube-vip has added.
  */
 const RELEASED_AFTER_MS: Millis = 1_000;
 const ANSWERS_WITHIN_MS: Millis = 50_000;

@@ -73,7 +73,9 @@ export async function servesVipServices(
   return users.every(({ key }) => status.services?.vips.some((it) => it.services.includes(key)));
 }
 
-/** Refuses what conflicts with the cluster's present configuration. */
+/**
+ * Throws if moving these Services would conflict with the Holdfast cluster's present configuration.
+ */
 export async function checkServices(
   deps: MigrationDeps,
   { old, routing, services }: ServiceMove,
@@ -121,8 +123,8 @@ export async function adoptServices(deps: MigrationDeps, move: ServiceMove): Pro
   );
   if (!(await agent.kubernetesStatus()).connected) {
     const { cluster } = await agent.status({ linearizable: false });
-    // `addsBackends` is off, because API servers that are discovered through Kubernetes could
-    // change the data path of the API frontend.
+    // `addsBackends` would make the API servers that Kubernetes lists into backends of the API
+    // frontend. It is turned off, because new backends could change that frontend's data path.
     await agent.connectKubernetes({
       ...(await createAccount(move.kubeconfig, cluster.id)),
       loadBalancerClass,
@@ -146,7 +148,10 @@ export async function announceServices(deps: MigrationDeps, move: ServiceMove): 
   );
 }
 
-/** A kube-vip that was killed leaves its addresses on the interface. */
+/**
+ * Removes the Services' addresses from this host's interfaces, where kube-vip leaves them if it is
+ * killed.
+ */
 export async function removeLeftovers(deps: MigrationDeps, move: ServiceMove): Promise<void> {
   const addresses = await addressesOf(deps, move);
   const table = createAddressTable(deps.clock);
