@@ -24,8 +24,9 @@ const isTranslated = keywords(`bind mode default_backend use_backend server defa
 const isTranslatedOption = keywords('allbackups redispatch');
 
 /**
- * Directives that need no translation: logging, timeouts, socket tuning, and HTTP settings that
- * have no effect in TCP mode.
+ * Directives that are no obstacle to a migration: logging, timeouts, socket tuning, and HTTP
+ * settings that have no effect in TCP mode. Of the timeouts, only `timeout check` is translated, in
+ * haproxy-check.ts.
  */
 const isIgnorable =
   keywords(`log log-* error-log-format description id timeout contimeout clitimeout

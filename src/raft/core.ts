@@ -141,7 +141,10 @@ export class Core {
   #timerFrom: Millis;
   #timerPromiseMs: Millis;
   #timerDraw: number;
-  /** If set, the election timer expires at this time at the latest; see `retryElectionIn`. */
+  /**
+   * If set, the election timer expires at this time instead of after its full timeout; see
+   * `retryElectionIn`. A running promise or `#heldUntil` can still postpone the election.
+   */
   #retryAt: Millis = Number.POSITIVE_INFINITY;
   #heldUntil: Millis = Number.NEGATIVE_INFINITY;
 

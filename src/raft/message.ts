@@ -142,8 +142,9 @@ export interface GrantRequest {
   readonly refuses: readonly string[];
   readonly proxy?: ProxyReport | undefined;
   /**
-   * For each routed pool, how many of its BGP sessions are down on this member. A pool whose
-   * sessions are all up is omitted.
+   * The pools for which this member is a worse choice of holder, because it lacks some of the
+   * pool's BGP sessions, or because the pool's gateway does not answer it. A pool stays in the list
+   * for a while after it has recovered; see `RouteRank.asSuccessor`.
    */
   readonly poolRanks?: readonly PoolRank[];
   /**

@@ -155,7 +155,10 @@ export interface Eligibility {
    * ignores it.
    */
   readonly code?: string;
-  /** How many BGP sessions the member lacks for the control-plane VIPs. Absent if it lacks none. */
+  /**
+   * How many BGP sessions the member lacks for the control-plane VIPs. Absent once all of those
+   * sessions have been up for a while.
+   */
   readonly routeRank?: RouteRank;
 }
 

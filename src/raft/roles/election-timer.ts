@@ -11,8 +11,9 @@ import type { Millis, NodeId } from '../types.ts';
 export const PRIORITY_LIMIT = 10;
 
 /**
- * The longest random delay before a campaign is retried. Several nodes may retry at the same time,
- * and different delays keep them from splitting the vote.
+ * The longest random delay that a node adds when it knows from what time a campaign can succeed,
+ * such as the end of the voters' promises. Several nodes may know the same time, and different
+ * delays keep them from splitting the vote. A retry after a split vote uses `jitterMs` instead.
  */
 export const RETRY_SPREAD_MS: Millis = 20;
 
