@@ -35,8 +35,8 @@ const limits = {
   errors: 1_000,
 } as const;
 /**
- * Towards the limit on values, a string counts as one value for each this many characters.
- * Otherwise many aliases of one long string could expand to a huge result within the limit.
+ * Every 64 characters of a string count as one value against the limit on values. Otherwise many
+ * aliases of one long string could expand to a huge result within that limit.
  */
 const CHARS_PER_VALUE = 64;
 

@@ -83,7 +83,10 @@ interface Announced {
   carriers: readonly string[];
   /** The earliest time of the next urgent defense. Absent until the first defense. */
   urgentDefenseAt?: Millis;
-  /** The earliest time of the next defense in all forms. Absent until the first defense. */
+  /**
+   * The earliest time at which a defense of this VIP may again send all frames of an announcement,
+   * and not only the first; see {@link FULL_DEFENSE_MS}. Absent until the first defense.
+   */
   fullDefenseAt?: Millis;
 }
 

@@ -62,8 +62,9 @@ export function isRecent({ releasedWallMs }: FormerOwner, nowWallMs: number): bo
 }
 
 /**
- * Whether the record seems to be of a failover in the last seconds. Such a record is backdated by
- * `FRESH_MOVE_MS`, so it has about that age.
+ * Whether the record is that of a failover which has only just happened. The leader backdates the
+ * record of a failover by `FRESH_MOVE_MS`, so that members do not take it for a planned move. A
+ * record of that age, give or take `CLOCK_SKEW_MS`, is therefore a new failover.
  */
 export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;

@@ -17,8 +17,8 @@ export interface RingFacts {
   /** Whether this host has adopted the VIP, and has since concluded that the owner is dead. */
   readonly isOwnerLost: boolean;
   /**
-   * The VIP's former owners, the most recent first. If this host has adopted the VIP from another
-   * member, this host is in the list too.
+   * The VIP's former owners, the most recent first. After an adoption, the list also has a record
+   * with this host's own ID, which this host has made because no leader could.
    */
   readonly formers: readonly NodeId[];
   /** Whether this host holds the VIP without an assignment. */
