@@ -146,9 +146,10 @@ debian_kernel() {
 }
 
 # debian_host TARGET PACKAGES [RELEASE]: a minimal Debian root file system, by default of Debian 12.
+# A cached one is unpacked again if the list of packages has changed.
 debian_host() {
   target=$1
-  [ ! -e "$target/etc/debian_version" ] || return 0
+  [ ! -d "$target" ] || [ "$(cat "$target.packages" 2>/dev/null)" != "$2" ] || return 0
   say "unpacking a minimal Debian into $target"
   rm -rf "$target" "$target.new"
   mkdir -p "$target.new"
@@ -159,6 +160,7 @@ debian_host() {
   # Each host generates its own.
   : >"$target.new/etc/machine-id"
   mv "$target.new" "$target"
+  echo "$2" >"$target.packages"
 }
 
 # debian_nft RELEASE
@@ -218,6 +220,8 @@ on_managed_hosts=$on_managed_hosts,firewalld,network-manager,ufw,netplan.io,rpm
 
 on_nodes=systemd-sysv,dbus,nftables,iptables,iproute2,procps,busybox-static
 on_nodes=$on_nodes,containerd,runc,containernetworking-plugins
+# Up to Kubernetes 1.31, kubeadm's preflight checks require this program.
+on_nodes=$on_nodes,conntrack
 
 for_the_vm="$for_debian qemu-system-x86_64=qemu-system-x86 /usr/share/doc/busybox-static=busybox-static
 cpio=cpio ipvsadm=ipvsadm ipset=ipset"
