@@ -66,7 +66,7 @@ export class SocketDiag {
       this.#socket.acknowledge({
         type: SOCK_DESTROY,
         payload: request,
-        what: 'delete a conntrack entry',
+        what: 'abort a connection',
       }),
     );
   }

@@ -180,7 +180,7 @@ export function withEnvoyServices(
   const everywhere = [...keys].flatMap((service) =>
     ['IPv4', 'IPv6'].map((addressType): Slice => {
       const none = { readyNodes: [], terminatingNodes: [], apiServers: [] };
-      return { service, addressType, ...none, hasExternal: true, hasExternalEndpoint: true };
+      return { service, addressType, ...none, hasExternal: true };
     }),
   );
   return {

@@ -16,7 +16,7 @@ export function describeServices(
   members: readonly MemberHost[],
 ): ServiceDescription[] {
   const ready = withEnvoyServices(services, [...slices]).slices.filter(
-    (it) => it.readyNodes.length > 0 || it.hasExternalEndpoint,
+    (it) => it.readyNodes.length > 0 || it.hasExternal,
   );
   const topology = new Topology(members, nodes, ready);
   const soleMemberOf = (names: readonly string[]): string | undefined =>

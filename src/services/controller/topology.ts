@@ -56,11 +56,9 @@ export interface Slice {
   /** The node of each ready endpoint. */
   readonly readyNodes: readonly string[];
   /** A ready endpoint is on no node, such as a server outside the cluster. */
-  readonly hasExternalEndpoint?: boolean;
+  readonly hasExternal?: true;
   /** Nodes with a terminating endpoint that still serves. */
   readonly terminatingNodes: readonly string[];
-  /** It has a ready endpoint that is on no node, such as a server outside the cluster. */
-  readonly hasExternal?: true;
   /**
    * The slice's endpoint is only a placeholder for Cilium's Envoy proxy, which serves the Service
    * on every node.
@@ -129,7 +127,6 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
     addressType,
     readyNodes: nodesOf(ready),
     ...(ready.some(({ nodeName }) => !nodeName) && { hasExternal: true as const }),
-    ...(ready.some(({ nodeName }) => !nodeName) && { hasExternalEndpoint: true }),
     ...(ready.some(
       ({ addresses, nodeName }) => !nodeName && addresses[0] === ciliumPlaceholder,
     ) && {
