@@ -18,6 +18,8 @@ export const pauseImage = `${imageRepository}/pause:3.10.1`;
 
 const tags = [
   pauseImage,
+  // What kubeadm pulls before 1.34.
+  `${imageRepository}/pause:3.10`,
   `${imageRepository}/etcd:${etcdTag}`,
   ...kubernetesPrograms
     .filter((name) => name.startsWith('kube-'))
