@@ -21,9 +21,15 @@ export interface Retained {
   readonly code: number;
   readonly external: number;
   readonly malloc: number;
+  /**
+   * The lowest value of `malloc` in the last five minutes. LevelDB's write buffer and the Raft log
+   * fill and empty in turn, so only the low points show a leak.
+   */
+  readonly lowestMalloc: number;
 }
 
 const EVERY_MS = 20_000;
+const RECENT_SAMPLES = (5 * 60_000) / EVERY_MS;
 /** The fields of struct mallinfo2, in their order (mallinfo(3)). */
 const MALLINFO =
   'arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost'.split(' ');
@@ -34,18 +40,22 @@ function startReporting(directory: string): void {
   const struct = koffi.struct(Object.fromEntries(MALLINFO.map((field) => [field, 'size_t'])));
   const mallinfo = koffi.load('libc.so.6').func('mallinfo2', struct, []);
   const file = join(directory, `${process.pid}.json`);
+  let recent: readonly number[] = [];
   setInterval(() => {
     collect();
     const { heapUsed, external } = process.memoryUsage();
     const code = getHeapCodeStatistics();
     // Small blocks, and those that are large enough for a mapping of their own.
     const { uordblks, hblkhd } = mallinfo();
+    const malloc = uordblks + hblkhd;
+    recent = [...recent, malloc].slice(-RECENT_SAMPLES);
     const retained: Retained = {
       program: basename(process.argv[1] ?? ''),
       heap: heapUsed,
       code: code.code_and_metadata_size + code.bytecode_and_metadata_size,
       external,
-      malloc: uordblks + hblkhd,
+      malloc,
+      lowestMalloc: Math.min(...recent),
     };
     writeFileSync(`${file}.new`, JSON.stringify(retained));
     renameSync(`${file}.new`, file);

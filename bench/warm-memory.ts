@@ -4,7 +4,8 @@
  * collection, which shows a leak.
  *
  *     MINUTES=40     how long it runs
- *     SERVICES=100   one of them is replaced every 2 s; with 0, the cluster is idle
+ *     SERVICES=100   one of them is replaced at a time; with 0, the cluster is idle
+ *     PAUSE_MS=2000  between two replacements; a short pause shows days of changes in an hour
  *     RETAINED=1     also the second kind of figure; its collections lower the first
  */
 import { existsSync, readFileSync } from 'node:fs';
@@ -19,9 +20,9 @@ import { family } from './balancing/contenders.ts';
 import { unreclaimableOf } from './idle/usage.ts';
 import type { Retained } from './warm-memory-probe.ts';
 
-const CHANGE_EVERY_MS = 2_000;
 const REPORT_MINUTES = 5;
 const services = Number(process.env.SERVICES ?? 100);
+const pauseMs = Number(process.env.PAUSE_MS ?? 2_000);
 const minutes = Number(process.env.MINUTES ?? 40);
 if (minutes <= 0 || minutes % REPORT_MINUTES !== 0) {
   throw new Error(`MINUTES must be a positive multiple of ${REPORT_MINUTES}`);
@@ -58,7 +59,8 @@ function retainedOn(host: Host): readonly string[] {
     .map((file) => {
       const held: Retained = JSON.parse(readFileSync(file, 'utf8'));
       const heap = `heap ${kb(held.heap)}, of which code ${kb(held.code)}`;
-      return `  ${held.program}: ${heap}; external ${kb(held.external)}; malloc ${kb(held.malloc)}`;
+      const malloc = `malloc ${kb(held.malloc)}, lowest ${kb(held.lowestMalloc)}`;
+      return `  ${held.program}: ${heap}; external ${kb(held.external)}; ${malloc}`;
     });
 }
 
@@ -74,10 +76,13 @@ async function report(minute: number): Promise<void> {
 
 const replaceService = services > 0 ? await createServices() : null;
 const startedAt = monotonicMs();
+let replacements = 0;
 for (let minute = 0; minute <= minutes; minute += REPORT_MINUTES) {
   while (monotonicMs() < startedAt + minute * 60_000) {
     await replaceService?.();
-    await lasting(CHANGE_EVERY_MS);
+    replacements += 1;
+    await lasting(pauseMs);
   }
+  if (replaceService !== null) console.log(`${minute} min: ${replacements} Services replaced`);
   await report(minute);
 }
