@@ -191,7 +191,7 @@ export class Controller {
   async #runSession(target: Target): Promise<void> {
     const { clock, config, connect } = this.#deps;
     const api = honoringRetryAfter(connect(target), clock);
-    const publisher = new Publisher(api, clock);
+    const publisher = new Publisher(api, clock, () => this.wake());
     const namespaces = new Namespaces({
       clock,
       config,

@@ -60,7 +60,13 @@ interface Progress {
    * The Service's resource version when Holdfast last replaced another controller's address with
    * its own.
    */
-  restoredVersion?: string | undefined;
+  restoredVersion?: string;
+  /**
+   * Set from such a replacement until the next `publish`. The watch can bring the other
+   * controller's next write before the reply to Holdfast's. The outcome for that write was then
+   * decided without `restoredVersion`, so it must not lead to another write of the status.
+   */
+  awaitsOutcome?: boolean;
   /**
    * Set once Holdfast has written conditions which say that it no longer serves the Service's
    * class. It writes them only once. The controller that now serves the class may overwrite them,
@@ -82,14 +88,17 @@ interface Progress {
 export class Publisher {
   readonly #api: Api;
   readonly #clock: Clock;
+  readonly #onRestored: (() => void) | undefined;
   /** By UID. */
   #progress = new Map<string, Progress>();
   #outcomes: readonly Outcome[] = [];
   #running = 0;
 
-  constructor(api: Api, clock: Clock) {
+  /** @param onRestored {@link wasRestored} may have changed, so `publish` must be called again */
+  constructor(api: Api, clock: Clock, onRestored?: () => void) {
     this.#api = api;
     this.#clock = clock;
+    this.#onRestored = onRestored;
   }
 
   publish(outcomes: readonly Outcome[]): void {
@@ -100,7 +109,9 @@ export class Publisher {
     );
     for (const { service, skipped } of outcomes) {
       const progress = this.#progress.get(service.uid);
-      if (progress !== undefined && skipped !== undefined) progress.skipped = skipped;
+      if (progress === undefined) continue;
+      progress.awaitsOutcome = false;
+      if (skipped !== undefined) progress.skipped = skipped;
     }
     this.flush();
   }
@@ -215,7 +226,7 @@ export class Publisher {
 
   #updateStatus(outcome: Outcome, progress: Progress, now: Millis): Promise<void> | null {
     const { service, addresses, isParked = false } = outcome;
-    if (service.keepsStatus) return null;
+    if (service.keepsStatus || progress.awaitsOutcome) return null;
     const { written } = progress;
     const isOwn = service.wroteIngress && (service.isManaged || service.isIgnored);
     const mayWrite = addresses.length > 0 || isOwn;
@@ -303,17 +314,14 @@ export class Publisher {
     const ingress = addresses.length === 0 ? null : addresses.map((ip) => ({ ip }));
     // The resource version keeps a former leader from overwriting what its successor wrote.
     const patch = { metadata: { resourceVersion }, status: { loadBalancer: { ingress } } };
-    const { restoredVersion } = progress;
-    // Record this before the write, because the watch can bring the other controller's next write
-    // before the reply to this one.
-    if (service.foreignEntries !== undefined) progress.restoredVersion = resourceVersion;
-    let isWritten = false;
-    try {
-      isWritten = await this.#patch(service, progress, 'PATCH', patch);
-    } finally {
-      if (!isWritten) progress.restoredVersion = restoredVersion;
+    if (!(await this.#patch(service, progress, 'PATCH', patch))) return;
+    // Record this only after the write has succeeded. Until then, a newer version with the other
+    // controller's address need not be a second overwrite. It may be an unrelated edit.
+    if (service.foreignEntries !== undefined) {
+      progress.restoredVersion = resourceVersion;
+      progress.awaitsOutcome = true;
+      this.#onRestored?.();
     }
-    if (!isWritten) return;
     progress.written = { addresses: addresses.join(), at: this.#clock.now(), repeats };
     if (ingress === null || repeats > 0) return;
     const { skipped } = progress;

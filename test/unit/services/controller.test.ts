@@ -1,11 +1,12 @@
 /** The controller under faults that a real API server cannot be made to produce on demand. */
 import assert from 'node:assert/strict';
+import { EventEmitter, on } from 'node:events';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { sleep } from '../../../src/base/clock.ts';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
 import { ApiError } from '../../../src/services/controller/client.ts';
-import { Controller } from '../../../src/services/controller/controller.ts';
+import { Controller, type ControllerDeps } from '../../../src/services/controller/controller.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
@@ -54,12 +55,14 @@ class Fixture {
   readonly inUse = new Set<string>();
   /** Each ends one watch of Services. */
   readonly watchFaults: object[] = [];
+  /** The watch of Services reports each `object` event as a modified Service. */
+  readonly modified = new EventEmitter();
   renewals = 0;
   hasQuorum = true;
   /** Replaces the response unless it returns undefined. */
   fault: (url: string) => object | undefined = () => undefined;
 
-  constructor() {
+  constructor(overrides: Partial<ControllerDeps> = {}) {
     const services = [{ key: 'default/b', uid: 'b', ports: [] }];
     this.allocations.set('10.0.0.1', {
       address: '10.0.0.1',
@@ -97,6 +100,7 @@ class Fixture {
         watch: <T>(path: string) => this.#watch<T>(path),
         close: () => undefined,
       }),
+      ...overrides,
     });
     void this.controller.run();
   }
@@ -118,7 +122,10 @@ class Fixture {
     this.requests.push(`${this.clock.now()} watch ${path}`);
     const fault = path.endsWith('/services') ? this.watchFaults.shift() : undefined;
     if (fault instanceof Error) throw fault;
-    yield (fault as T) ?? (await Promise.withResolvers<never>().promise);
+    if (fault !== undefined) return yield fault as T;
+    if (!path.endsWith('/services')) await Promise.withResolvers<never>().promise;
+    for await (const [object] of on(this.modified, 'object'))
+      yield { type: 'MODIFIED', object } as T;
   }
 
   /** When the matching requests were sent. */
@@ -224,4 +231,51 @@ test('a full pool is probed again until an address becomes free', async () => {
   fixture.inUse.delete('10.0.0.9');
   await fixture.run(15);
   assert.deepEqual(fixture.owners(), ['b 10.0.0.1', 'a 10.0.0.9']);
+});
+
+/**
+ * Another program overwrites the address of `b`, which has a custom class. `b` then changes again,
+ * still with that program's address, before Holdfast's correction gets its `reply`.
+ */
+async function changeDuringCorrection(reply: 'written' | 'conflict'): Promise<Fixture> {
+  const loadBalancerClass = 'example.com/lb';
+  const custom = { ...config, connection: { ...config.connection, loadBalancerClass } };
+  const fixture: Fixture = new Fixture({
+    config: () => custom,
+    findAnswers: async (addresses) => {
+      await sleep(fixture.clock, 1_000);
+      return addresses.map(() => 'silent');
+    },
+  });
+  const overwritten = (resourceVersion: string): object => ({
+    metadata: { name: 'b', uid: 'b', namespace: 'default', resourceVersion },
+    spec: { type: 'LoadBalancer', loadBalancerClass },
+    status: { loadBalancer: { ingress: [{ ip: '192.0.2.9' }] } },
+  });
+  await fixture.run(3);
+  const correction = Promise.withResolvers<object>();
+  fixture.fault = (url) => (url.endsWith('/b/status') ? correction.promise : undefined);
+  for (const version of ['2', '3']) {
+    fixture.modified.emit('object', overwritten(version));
+    await fixture.run(1);
+  }
+  fixture.fault = () => undefined;
+  fixture.patched.length = 0;
+  if (reply === 'written') correction.resolve({});
+  else correction.reject(new ApiError(409, 'the object has been modified'));
+  await fixture.run(10);
+  return fixture;
+}
+
+test('one overwrite is corrected, even if an edit makes the first correction fail', async () => {
+  const fixture = await changeDuringCorrection('conflict');
+  assert.deepEqual(fixture.owners(), ['b 10.0.0.1', 'a 10.0.0.2']);
+  assert.deepEqual(fixture.patched, ['b']);
+});
+
+test('a second overwrite counts, even if it overtakes the reply to the correction', async () => {
+  const fixture = await changeDuringCorrection('written');
+  assert.deepEqual(fixture.owners(), ['a 10.0.0.2']);
+  assert.deepEqual(fixture.patched, []);
+  assert.ok(!fixture.events.includes('StatusConflict'));
 });
