@@ -88,6 +88,17 @@ export async function cutPower(plan: PowerLoss): Promise<PowerLossReport> {
   }
 }
 
+/** By host. The conntrack entry of a connection that has timed out shows where its SYNs went. */
+async function unfinishedHandshakes(lab: Lab): Promise<Record<string, readonly string[]>> {
+  const found: Record<string, readonly string[]> = {};
+  for (const host of lab.hosts) {
+    const { stdout } = await host.exec(['cat', '/proc/net/nf_conntrack']);
+    const isToPod = (line: string): boolean => line.includes(`dport=${ports.tcp} `);
+    found[host.name] = stdout.split('\n').filter((line) => line.includes('SYN_') && isToPod(line));
+  }
+  return found;
+}
+
 /**
  * Checks that no new connection fails. Kubernetes would remove the endpoints by itself in the end,
  * so the clients give up before that can happen, and must have had many replies by then.
@@ -100,7 +111,11 @@ export async function assertNoneFails(
     timeoutMs: patienceMs / 4,
     during: (clients) => Promise.all(clients.map((client) => client.untilReplies(100))),
   });
-  assert.deepEqual(failuresIn([...lan, ...pod], faultAt), []);
+  const failures = failuresIn([...lan, ...pod], faultAt);
+  if (failures.length > 0) {
+    const handshakes = await unfinishedHandshakes(plan.lab);
+    assert.fail(JSON.stringify({ faultAt, failures, handshakes }, null, 1));
+  }
   const slowest = Math.max(
     ...[...lan, ...pod].map(({ startedAt, endedAt, error }) =>
       error === null ? (endedAt ?? 0) - startedAt : 0,
