@@ -89,7 +89,11 @@ export const areas: Readonly<Record<string, Suite>> = {
         'kubernetes/kubeadm',
         'the.recipe.gives|survive.a.transfer|kubectl.expose.gets.a.VIP',
       ),
-      onKubernetes(olderKubernetes.kubeadm, 'kubernetes/helm'),
+      onKubernetes(
+        olderKubernetes.kubeadm,
+        'kubernetes/helm',
+        'after.helm|pool.that.is.edited|upgrade.with.three|worker.loses|speaker.leaves|plain',
+      ),
     ],
   },
   windows: { setup: ['windows'], builds: [bundle], files: ['windows/*'] },
