@@ -23,7 +23,7 @@ import { usesEcmp } from '../spec/routing.ts';
 import { revocationTime } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { votes } from '../state/roles.ts';
-import { DEFAULT_GRANT_MS, noServices, type PlaceVips } from '../state/services.ts';
+import { noServices, type PlaceVips } from '../state/services.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
@@ -260,24 +260,9 @@ export class Grantor {
     const ownerOf = (address: string): NodeId => assignments.get(address)?.owner ?? '';
     const addresses = revoke.filter((address) => memberById(state, ownerOf(address)) !== undefined);
     if (addresses.length === 0 || !clusterSupports(state, 'planned-moves')) return {};
-    const haveFailed = addresses
-      .map(ownerOf)
-      .map((id) => !hosts.has(id) || this.#seemsDead(state, id));
+    const haveFailed = addresses.map((address) => !hosts.has(ownerOf(address)));
     const nowWallMs = revocationTime(this.#deps.clock.wallNow(), haveFailed);
     return { planned: { addresses, nowWallMs } };
-  }
-
-  /**
-   * Whether a member that still counts as live has failed the Service probe and stopped reporting.
-   *
-   * With slow timing, a grant lasts longer than the probe needs to find that a host does not
-   * answer. So if a holder loses power, the probe takes its VIPs away first. That must count as a
-   * failover. After a planned move, the next holder would forward the old connections to the
-   * rebooted host, and their clients would hang.
-   */
-  #seemsDead({ services }: ClusterState, id: NodeId): boolean {
-    if (!services?.probes?.failures.some((it) => it.id === id)) return false;
-    return this.#current?.ledger.isSilent(id, DEFAULT_GRANT_MS, this.#deps.clock.now()) === true;
   }
 
   /**

@@ -46,8 +46,6 @@ interface Account {
   /** The highest log index that the member has reported as applied. Only grows. */
   applied: Index;
   refuses: readonly string[];
-  /** The time of the member's last report. */
-  reportedAt?: Millis;
   /** The time of the member's last report that did not refuse all VIPs. */
   acceptedAt?: Millis;
   proxy: ProxyReport | undefined;
@@ -140,7 +138,6 @@ export class GrantLedger {
     const before = { ...account };
     if (account.mustReach === 0 || now >= account.liveUntil) account.mustReach = leaderApplied;
     account.applied = Math.max(account.applied, request.applied);
-    account.reportedAt = now;
     account.refuses = request.refuses;
     if (!request.refuses.includes(allVips)) account.acceptedAt = now;
     account.proxy = request.proxy;
@@ -265,11 +262,6 @@ export class GrantLedger {
     // (`isSuspect`), whose failure has probably caused the election.
     if (liveSince === null && !isSuspect) return false;
     return now >= liveUntil + AGENT_ABSENCE_MS && !refuses.includes(allVips);
-  }
-
-  /** Whether the member has reported to this leader, but not in the last `forMs`. */
-  isSilent(id: NodeId, forMs: Millis, now: Millis): boolean {
-    return now - (this.#accounts.get(id)?.reportedAt ?? now) >= forMs;
   }
 
   proxy(id: NodeId): ProxyReport | undefined {

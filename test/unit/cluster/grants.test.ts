@@ -260,41 +260,6 @@ test('a leader says whether the owners have failed, unless a command has both ki
   assert.deepEqual(recorded('of-lost', 'of-live'), [true, false]);
 });
 
-test('an owner that fails the Service probe has failed if it has also stopped reporting', () => {
-  const address = '10.0.0.9';
-  const hasFailed = (silentMs: number, blamed: string): boolean => {
-    const clock = new FakeClock();
-    const failure = { id: blamed, pool: pool.name, isIpv6: false, kind: 'syn', isGeneral: true };
-    const services = {
-      ...noServices,
-      // As with the timing profile `slowest`.
-      grantMs: 7_200,
-      assignments: new Map([[address, { owner: 'a', revoked: false, index: 1 }]]),
-      probes: { failures: [{ ...failure, addresses: [address] }], silent: [] },
-    };
-    const members = [{ id: 'a', formatVersion: FORMAT_VERSION }];
-    const state = { ...emptyState, members, services } as unknown as ClusterState;
-    const lease = { deadline: 60_000, claimNotBefore: 0 };
-    const view = { state, lease, term: 1, ownTermApplied: true, appliedIndex: 1 };
-    const node = {
-      view: () => ({ ...view, atMs: clock.now() }),
-      isRunning: () => false,
-      hasAppliedCommitted: () => true,
-      timing: () => ({ timing: { promiseMs: 2_400 } }),
-    } as unknown as GrantorDeps['node'];
-    const grantor = new Grantor({ clock, log: silentLogger, node });
-    grantor.request('a', follower(1).request);
-    clock.advance(silentMs);
-    const hosts = defined(grantor.hosts(node.view()), 'the live members');
-    assert.ok(hosts.has('a'), 'its grant has not expired');
-    const { nowWallMs } = defined(grantor.planned(state, [address], hosts).planned, 'the record');
-    return isFailover({ id: 'a', releasedWallMs: nowWallMs }, clock.wallNow());
-  };
-  assert.equal(hasFailed(2_000, 'a'), true, 'a host that has lost power');
-  assert.equal(hasFailed(200, 'a'), false, 'a host whose firewall drops forwarded packets');
-  assert.equal(hasFailed(2_000, 'b'), false, 'a slow agent on a host that is being drained');
-});
-
 test('a reelected leader sends no notice about a placement of its earlier term', () => {
   const clock = new FakeClock();
   const allocation = { address: '10.0.0.9', pool: pool.name, services: [], localMembers: null };
