@@ -4,14 +4,15 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { version } from '../../../src/config/version.ts';
-import { helmVersion, kubernetesVersion } from '../../kubernetes/binaries.ts';
+import { helmVersion, kubernetesVersion, olderKubernetes } from '../../kubernetes/binaries.ts';
 import { releases } from '../../lab/harness/released-build.ts';
 
 test('the compatibility page lists each state format and the tested versions', () => {
   const path = new URL('../../../docs/reference/compatibility.md', import.meta.url);
   const page = readFileSync(path, 'utf8');
   const rows = releases.map((it) => `${it.version} | \`${it.commit}\` | ${it.format}`);
-  for (const row of [...rows, kubernetesVersion, helmVersion]) {
+  const tested = [kubernetesVersion, ...Object.values(olderKubernetes), helmVersion];
+  for (const row of [...rows, ...tested]) {
     assert.ok(page.includes(`| ${row} |`), row);
   }
   // The version is raised only for the release.
