@@ -89,11 +89,7 @@ export const areas: Readonly<Record<string, Suite>> = {
         'kubernetes/kubeadm',
         'the.recipe.gives|survive.a.transfer|kubectl.expose.gets.a.VIP',
       ),
-      onKubernetes(
-        olderKubernetes.kubeadm,
-        'kubernetes/helm',
-        'after.helm|pool.that.is.edited|upgrade.with.three|worker.loses|speaker.leaves|plain',
-      ),
+      onKubernetes(olderKubernetes.kubeadm, 'kubernetes/helm'),
     ],
   },
   windows: { setup: ['windows'], builds: [bundle], files: ['windows/*'] },
