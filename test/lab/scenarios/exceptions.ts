@@ -29,8 +29,9 @@ export interface Exception {
 
 /** A connection may be younger than the latest samples. */
 const SAMPLE_AGE_MS = 2_000;
-/** One grant and two seconds. */
-const FIRST_GRANT_MS = { steady: 9_500, lan: 3_000 };
+const GRANT_MS = { steady: 7_500, lan: 1_000 };
+/** After a kill, the next agent waits for one grant and this long before it asks for a grant. */
+const TAKEOVER_MS = 2_000;
 /** A member whose cable is back reconnects within this time. */
 const RECONNECT_MS = 2_000;
 /** One round of announcements, and the time to bring a port up. */
@@ -303,6 +304,21 @@ export const exceptions: readonly Exception[] = [
       }),
   },
   {
+    name: 'If the Service probe takes a VIP from a holder that is rebooting, its old connections hang',
+    rules: [12],
+    limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
+    applies: (violation, history) =>
+      violation.client?.service != null &&
+      faultsOfAcceptor(violation, history).some(({ step, hosts: [host = ''], from }) => {
+        const blame = `${host} cannot forward Service traffic: it does not answer probes`;
+        const duringGrant = { since: from, at: from + grantMs(history) };
+        const isBlamed = within(history.samples, duringGrant).some(({ warnings }) =>
+          warnings.some((it) => it.startsWith(blame)),
+        );
+        return step?.kind === 'quick-reboot' && isBlamed;
+      }),
+  },
+  {
     name: 'The connections of a failed holder hang if they are passed on to a former holder without a pod',
     rules: [12],
     limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
@@ -496,8 +512,12 @@ function reportsOnlyUnconfirmedMoves({ sample, member, at }: Violation, history:
   return unserved.length > 0 && unserved.every(isExplained);
 }
 
+function grantMs(history: History): number {
+  return GRANT_MS[currentState(history).timing ?? 'steady'];
+}
+
 function firstGrantMs(history: History): number {
-  return FIRST_GRANT_MS[currentState(history).timing ?? 'steady'];
+  return grantMs(history) + TAKEOVER_MS;
 }
 
 /** Every member on the link takes part in spreading, not only the holder. */

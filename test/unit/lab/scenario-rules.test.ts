@@ -648,6 +648,10 @@ test('an idle connection that sends must get a reply or a reset', () => {
   assert.ok(hangs('quick-reboot', {}, 24_000));
   assert.ok(!hangs('power', { fails: between(4, 17) }), 'its VIP is down');
   assert.ok(!hangs('quick-reboot', { holders: (at) => at > 2 && ['n1'] }), 'it had moved');
+  const warnings = ['n2 cannot forward Service traffic: it does not answer probes for 10.0.0.9'];
+  const blamedFrom = (from: number): Script => ({ n2: (at) => at >= from && { warnings } });
+  assert.ok(!hangs('quick-reboot', blamedFrom(6)), 'the probe has moved it');
+  assert.ok(hangs('quick-reboot', blamedFrom(12)), 'its grant had expired before');
   assert.deepEqual([hangs('hung-agent', release), hangs('hung-host', release)], [false, true]);
   assert.ok(hangs('power', cluster), 'its holder has died too');
   assert.ok(!hangs('power', { ...cluster, holders: () => ['n1'] }));
