@@ -122,6 +122,7 @@ export class NodeBrain implements Brain, Transport {
     this.#around = around;
     this.#options = options;
     const compaction = { maxEntries: options.compactAfterEntries, maxBytes: 1_000_000 };
+    let isExiting = false;
     this.#member = new ClusterMember({
       clock,
       storage,
@@ -148,9 +149,17 @@ export class NodeBrain implements Brain, Transport {
       afterTurn: (callback) => clock.post('immediate', callback),
       yieldToIo: (callback) => clock.post('immediate', callback),
       guarded: (act) => this.#guarded(act),
-      onFatal: (error) => around.died(error),
+      onFatal: (error) => {
+        isExiting = true;
+        around.died(error);
+      },
     });
-    checkInvariants(this.#member.vips, (invariant) => around.died(new Error(invariant)));
+    // If the kernel refuses to delete a VIP, the agent closes the fence and exits. Its calls that
+    // are under way still return, and find the VIP recorded as held. The invariants end with the
+    // agent; the simulator's own rules go on checking which hosts answer for the VIP.
+    checkInvariants(this.#member.vips, (invariant) => {
+      if (!isExiting) around.died(new Error(invariant));
+    });
     this.#node = this.#member.node;
     this.#node.setStandby(around.standby);
     this.#member.clean();
