@@ -52,6 +52,7 @@ test('the clients of a host whose programs all hang are reset', async (t) => {
   t.after(() => scene.close());
   const { lab, observer } = scene;
   const host = await scene.holder();
+  await scene.untilEveryHostServes();
   const held = await hold(lab, 20_000);
   host.signalAll('SIGSTOP');
   await observer.waitForHolder(lab.vip, (name) => name !== host.name);
@@ -73,7 +74,9 @@ for (const { role, forwards, first } of [
     const host = lab.hosts.find((each) => (each === holder) === (role === 'holder')) as Host;
     const others = lab.hosts.filter((each) => each !== host);
 
+    await scene.untilEveryHostServes();
     const earlier = await hold(lab, 20_000);
+    assert.ok((await earlier.report()).servers.includes(host.name));
     await shell(host, 'ip link set eth0 down');
     await host.stop();
     await replaceNetworkStack(lab, host);

@@ -7,7 +7,7 @@ import { type TestContext, test } from 'node:test';
 import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
 import { relaying } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
-import { lasting, until } from '../harness/clock.ts';
+import { lasting } from '../harness/clock.ts';
 import { waitForPaths } from '../harness/data-paths.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
@@ -48,12 +48,7 @@ async function connect(t: TestContext, hosts = 3): Promise<Connected> {
   const holder = await scene.holder();
   const [other, removed] = lab.hosts.filter((host) => host !== holder).slice(-2);
   assert.ok(removed !== undefined && other !== undefined);
-  await using traffic = await scene.traffic({ everyMs: 10 });
-  await until(
-    async () =>
-      new Set((await traffic.report()).successes.map(({ server }) => server)).size === hosts,
-    { what: 'new connections to every host' },
-  );
+  await scene.untilEveryHostServes();
   const held = await Held.open(lab.client, { address: lab.vip, port: apiServerPort, count: COUNT });
   return { scene, held, removed, other };
 }

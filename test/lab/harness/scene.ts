@@ -85,6 +85,21 @@ export class Scene {
     return traffic;
   }
 
+  /**
+   * A member reports its data path before the holder sends it connections. A test that needs
+   * connections on a certain host therefore waits here before it opens them.
+   */
+  async untilEveryHostServes(): Promise<void> {
+    await using traffic = await this.traffic({ everyMs: 10 });
+    await until(
+      async () => {
+        const servers = new Set((await traffic.report()).successes.map(({ server }) => server));
+        return this.lab.hosts.every(({ name }) => servers.has(name));
+      },
+      { what: 'new connections to every host' },
+    );
+  }
+
   async close(): Promise<void> {
     await this.lab.close();
   }
