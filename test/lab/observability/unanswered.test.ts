@@ -113,11 +113,18 @@ scenario('a VIP without a working backend counts as down on every member', async
   const before = await Promise.all(lab.hosts.map(unansweredOf));
 
   await Promise.all(scene.servers.map((server) => server.setMode('refuse')));
-  const [first] = await Promise.all(
-    lab.hosts.map((host, at) => counted(host, before[at] as UnansweredStatus)),
-  );
+  await Promise.all(lab.hosts.map((host, at) => counted(host, before[at] as UnansweredStatus)));
+  // The reason is "no answer" until the member has read the result of its first probe.
+  for (const host of lab.hosts) {
+    let reason = '';
+    await until(
+      async () => {
+        reason = (await unansweredOf(host)).newest[0]?.reason ?? '';
+        return /refused/.test(reason);
+      },
+      { everyMs: 100, what: `${host.name} to name the refusals`, saw: () => reason },
+    );
+  }
   await Promise.all(scene.servers.map((server) => server.setMode('ok')));
   await cluster.settled();
-
-  assert.match(first?.newest[0]?.reason ?? '', /refused/);
 });
