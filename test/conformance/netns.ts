@@ -68,23 +68,32 @@ export function inNamespace<T>(name: string, action: () => T): T {
 /** A cable from `here` (in this namespace) to `eth0` of the named one, with addresses, both up. */
 export function cable(here: string, peer: string, subnet: { v4: string; v6: string }): void {
   run(`ip link add ${here} type veth peer name eth0 netns ${peer}`);
-  for (const [host, act] of [
-    [1, (command: string) => run(command)],
-    [2, (command: string) => inNamespace(peer, () => run(command))],
-  ] as const) {
-    const link = host === 1 ? here : 'eth0';
+  const ends = [
+    [1, here, (command: string) => run(command)],
+    [2, 'eth0', (command: string) => inNamespace(peer, () => run(command))],
+  ] as const;
+  for (const [host, link, act] of ends) {
     act(`ip addr add ${subnet.v4}.${host}/24 dev ${link}`);
     act(`ip addr add ${subnet.v6}::${host}/64 dev ${link} nodad`);
     act(`ip link set ${link} up`);
+  }
+  // The kernel can take a second to notice the carrier. Until then, that end ignores neighbor
+  // solicitations. Its link-local address shows that IPv6 has started.
+  for (const [, link, act] of ends) {
+    waitForOutput(() => act(`ip -6 addr show dev ${link} scope link`), `IPv6 on ${link}`);
   }
 }
 
 /** Blocks until `address` is local. The kernel activates an IPv6 address from a work queue. */
 export function waitUntilLocal(address: string): void {
-  const deadline = performance.now() + 60_000;
   const family = address.includes(':') ? '-6' : '-4';
-  while (run(`ip ${family} route show table local ${address}`) === '') {
-    if (performance.now() > deadline) throw new Error(`${address} does not become local`);
+  waitForOutput(() => run(`ip ${family} route show table local ${address}`), `local ${address}`);
+}
+
+function waitForOutput(ask: () => string, what: string): void {
+  const deadline = performance.now() + 60_000;
+  while (ask() === '') {
+    if (performance.now() > deadline) throw new Error(`timed out waiting for ${what}`);
   }
 }
 
