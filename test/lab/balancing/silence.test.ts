@@ -91,6 +91,7 @@ function scenariosFor(vip: string): void {
     async (scene) => {
       const { lab } = scene;
       const { holder, follower: dead, other } = await roles(scene, vip);
+      await scene.untilEveryHostServes(vip);
       await using cleanup = new AsyncDisposableStack();
       const clients: Held[] = [];
       for (const [at, from] of [lab.client, holder, other, podOn(other)].entries()) {

@@ -89,8 +89,8 @@ export class Scene {
    * A member reports its data path before the holder sends it connections. A test that needs
    * connections on a certain host therefore waits here before it opens them.
    */
-  async untilEveryHostServes(): Promise<void> {
-    await using traffic = await this.traffic({ everyMs: 10 });
+  async untilEveryHostServes(address = this.lab.vip): Promise<void> {
+    await using traffic = await this.traffic({ address, everyMs: 10 });
     await until(
       async () => {
         const servers = new Set((await traffic.report()).successes.map(({ server }) => server));
