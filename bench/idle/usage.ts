@@ -1,5 +1,5 @@
 /** The CPU and memory use of daemons and their children. */
-import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readFileSync } from 'node:fs';
 import { errorCode } from '../../src/base/errors.ts';
 import type { Child } from '../../test/lab/harness/children.ts';
 import { family } from '../balancing/contenders.ts';
@@ -51,13 +51,12 @@ function readUnlessGone(path: string): string {
 
 /** Uses the scheduler's per-thread nanoseconds, because ticks undercount frequent short wakeups. */
 export function cpuSecondsOf(pid: number): number {
-  const threads = readdirSync(`/proc/${pid}/task`);
-  const counts = threads.map((id) => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'));
+  const counts = globSync(`/proc/${pid}/task/*/schedstat`).map(readUnlessGone);
   return sum(counts.map((text) => Number(text.split(' ')[0]))) / 1e9;
 }
 
 function megabytesOf(pid: number, field: 'Pss' | 'Rss'): number {
-  const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8');
+  const text = readUnlessGone(`/proc/${pid}/smaps_rollup`);
   return Number(new RegExp(`^${field}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0) / 1_024;
 }
 
