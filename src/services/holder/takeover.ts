@@ -99,7 +99,7 @@ export class Takeover {
   readonly #deps: TakeoverDeps;
   /** Replaced at each change of the phase. */
   #state: TakeoverState = done;
-  /** Polls for the end of the phases `waiting`, `checking` and `staging`. */
+  /** Ends the phase `waiting`, or polls for the end of the phases `checking` and `staging`. */
   #timer: Timer | null = null;
   /** Set for good by {@link stop}. No staging begins or finishes after that. */
   #isStopped = false;
@@ -154,21 +154,15 @@ export class Takeover {
 
   /**
    * Waits until the killed agent's VIPs have moved to other members, which takes up to
-   * `TAKEOVER_MS` plus one grant length. The grant length is in the cluster state, which an agent
-   * on a busy host gets only seconds after its start. So the wait cannot end before then, unless no
-   * state comes at all.
+   * `TAKEOVER_MS` plus one grant length. The grant length is read only after `TAKEOVER_MS` has
+   * passed, because it is in the cluster state, which a starting agent does not have yet.
    */
   #waitForMoves(): void {
     const { clock, state } = this.#deps;
-    const startedAt = clock.now();
-    const waitMs = (): Millis =>
-      state() === emptyState
-        ? NO_STATE_MS
-        : TAKEOVER_MS + (state().services?.grantMs ?? DEFAULT_GRANT_MS);
-    this.#when(
-      () => clock.now() >= startedAt + waitMs(),
-      () => this.#endWait(),
-    );
+    this.#timer = clock.after(TAKEOVER_MS, () => {
+      const grantMs = state().services?.grantMs ?? DEFAULT_GRANT_MS;
+      this.#timer = clock.after(grantMs, () => this.#endWait());
+    });
   }
 
   #endWait(): void {

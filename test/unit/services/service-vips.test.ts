@@ -46,12 +46,10 @@ class Fixture {
     },
     () => this.responder,
   );
-  grantMs = noServices.grantMs;
 
-  /** @param assigned null for an agent that has no cluster state yet */
-  constructor(assigned: readonly string[] | null) {
+  constructor(assigned: readonly string[]) {
     this.kernel.plug('eth0', { addresses });
-    if (assigned !== null) this.assign(assigned);
+    this.assign(assigned);
   }
 
   assign(assigned: readonly string[], allocated = assigned, port = 80): void {
@@ -68,7 +66,7 @@ class Fixture {
     this.holder.assign(assigned.map(vip), {
       ...emptyState,
       spec,
-      services: { ...noServices, allocations, grantMs: this.grantMs },
+      services: { ...noServices, allocations },
     });
   }
 
@@ -299,18 +297,4 @@ test("while a killed agent's responder still spreads, nothing is reported or hel
   assert.deepEqual(seen(), [0, false, []]);
   it.run(300);
   assert.deepEqual(seen(), [1, true, [A]]);
-});
-
-test('that responder stays for a whole grant, also if the cluster state comes late', (t) => {
-  const it = new Fixture(null);
-  const sweep = t.mock.fn();
-  Object.assign(it.responders, { sweep, marker: { set() {}, isLeftSpreading: () => true } });
-  it.holder.start();
-  it.clock.advance(4_000);
-  it.grantMs = 7_200;
-  it.assign([A]);
-  it.run(5_100);
-  assert.equal(sweep.mock.callCount(), 0);
-  it.run(200);
-  assert.equal(sweep.mock.callCount(), 1);
 });
