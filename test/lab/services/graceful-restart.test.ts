@@ -10,7 +10,8 @@ import { clusterPolicy, RoutedSite, restartsEnded, vipsAt, workers } from './rou
 
 const [web, single] = [vipsAt(1), vipsAt(2)];
 const plain = { gracefulRestart: true };
-const withBfd = { ...plain, bfd: { interval: '300ms' } };
+/** BFD fails after 3 s. A busy machine can stall for a second while four agents start. */
+const withBfd = { ...plain, bfd: { interval: '1s' } };
 
 let lab: Lab;
 let site: RoutedSite;
@@ -54,7 +55,7 @@ for (const [name, peer] of Object.entries({ 'without BFD': plain, 'with BFD': wi
             ({ verdict, services }) => verdict === 'degraded' && services?.states.unknown === 2,
           );
           // Well beyond the BFD detection time.
-          await lasting(2_000);
+          await lasting(5_000);
           await using fresh = await site.streamsTo(single);
           await fresh.assertAlive('without an agent');
         }
