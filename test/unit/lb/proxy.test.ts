@@ -90,7 +90,10 @@ suite('a proxied connection', () => {
       }
 
       assert.deepEqual([...counts.values()].sort(), [333, 333, 334]);
-      const report = await proxy.report(({ counters }) => counters.accepted === 1_000);
+      // A client counts as accepted before it counts for a backend, so wait for the last to leave.
+      const report = await proxy.report(
+        ({ clients, counters }) => clients === 0 && counters.accepted === 1_000,
+      );
       assert.equal(report.counters.connectFailures, 0);
       assert.deepEqual(
         report.backends.map(({ totalConnections }) => totalConnections).sort(),
