@@ -27,6 +27,9 @@ before(async () => {
   );
   vip = await release.addressOf('web');
   await release.untilMembers(members);
+  // A pod is available only after its DaemonSet's `minReadySeconds`. An upgrade replaces all pods
+  // that are not available at once, instead of following the chart's update strategy.
+  await release.kubectl('rollout status daemonset --timeout=4m');
   client = await Sampler.start(cluster.lab.client);
   await client.untilNodes([vip], 'n2,n3');
 });
