@@ -144,7 +144,7 @@ export const core: Suite = {
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
     // The newest release, and one with an earlier state format.
-    'lab/membership/upgrade-from-releases': ['from 0.11.0', 'from 0.6.0'],
+    'lab/membership/upgrade-from-releases': ['from 0.12.0', 'from 0.6.0'],
   },
 };
 
