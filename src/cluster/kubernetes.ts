@@ -56,6 +56,12 @@ export interface DeadNodeReport {
   readonly keptBecause: 'last-endpoints' | 'most-nodes' | null;
 }
 
+/** A member that matches several Nodes, of which none or more than one is ready. */
+export interface AmbiguousMember {
+  readonly member: string;
+  readonly nodes: readonly string[];
+}
+
 export interface ControllerReport {
   readonly state: 'starting' | 'running' | 'failing';
   readonly error: string | null;
@@ -89,6 +95,8 @@ export interface ControllerReport {
   readonly nodesWithoutMember?: readonly string[];
   /** The Nodes whose `kubectl drain` Holdfast is delaying. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
+  /** The first few. Absent if there are none, or if the leader runs 0.12.0 or earlier. */
+  readonly ambiguousMembers?: readonly AmbiguousMember[];
 }
 
 export interface ConnectedStatus extends Discovery {

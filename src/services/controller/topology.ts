@@ -4,10 +4,12 @@ import type { V1EndpointSlice, V1Node } from '@kubernetes/client-node';
 import { canonicalIp, ipFamily } from '../../base/ip.ts';
 import { canonicalSubnet } from '../../base/subnet.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
+import type { AmbiguousMember } from '../../cluster/kubernetes.ts';
 import { type LabelSelector, type Labels, matchesAny } from '../../cluster/spec/label-selector.ts';
 import type { NodePreference } from '../../cluster/spec/pool-selection.ts';
 import type { DiscoveredServer, Discovery } from '../../cluster/state/kubernetes.ts';
 import { runsServiceLb } from './node-args.ts';
+import { matchNodes } from './node-matching.ts';
 import type { MemberHost } from './protocol.ts';
 import { trimSlice } from './trim.ts';
 
@@ -145,36 +147,20 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
 }
 
 export class Topology {
+  readonly ambiguousMembers: readonly AmbiguousMember[];
   readonly #members: readonly MemberHost[];
+  /** Without the Nodes that members' hosts have left behind. */
   readonly #nodes: readonly KubeNode[];
   readonly #slices: ReadonlyMap<string, readonly Slice[]>;
-  readonly #memberByNode = new Map<string, MemberHost>();
+  readonly #memberByNode: ReadonlyMap<string, MemberHost>;
 
-  /**
-   * Matches each member to a Node: by its address, or else by its name, or else by its name without
-   * the domain.
-   */
   constructor(members: readonly MemberHost[], nodes: readonly KubeNode[], slices: Iterable<Slice>) {
+    const { memberByNode, stale, ambiguous } = matchNodes(members, nodes);
+    this.ambiguousMembers = ambiguous;
     this.#members = members;
-    this.#nodes = nodes;
+    this.#nodes = nodes.filter(({ name }) => !stale.has(name));
     this.#slices = Map.groupBy(slices, ({ service }) => service);
-    const unmatched = new Set(members);
-    const rules: readonly ((node: KubeNode, member: MemberHost) => boolean)[] = [
-      (node, member) => node.addresses.includes(member.address),
-      (node, member) => node.name === member.name,
-      (node, member) =>
-        node.name.startsWith(`${member.name}.`) || member.name.startsWith(`${node.name}.`),
-    ];
-    for (const matches of rules) {
-      for (const member of unmatched) {
-        const [node, second] = nodes.filter(
-          (each) => !this.#memberByNode.has(each.name) && matches(each, member),
-        );
-        if (node === undefined || second !== undefined) continue;
-        this.#memberByNode.set(node.name, member);
-        unmatched.delete(member);
-      }
-    }
+    this.#memberByNode = memberByNode;
   }
 
   nodeOf(memberName: string): string | undefined {

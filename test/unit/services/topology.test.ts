@@ -115,3 +115,58 @@ test('a terminating endpoint serves unless it says otherwise', () => {
   });
   assert.deepEqual(slice?.terminatingNodes, ['n0']);
 });
+
+/** A Node with an InternalIP, and optionally an ExternalIP. */
+function registered(name: string, ready: 'True' | 'Unknown', ...ips: string[]): KubeNode {
+  const addresses = ips.map((address, at) => ({ type: at ? 'ExternalIP' : 'InternalIP', address }));
+  return summarizeNode({
+    metadata: { name, labels: { 'node-role.kubernetes.io/control-plane': '' } },
+    status: { addresses, conditions: [{ type: 'Ready', status: ready }] },
+  });
+}
+
+test('a host that has registered under a new name is tied to its ready Node', () => {
+  for (const [old, current, address] of [
+    ['n1', 'renamed', '10.0.0.1'],
+    ['first', 'renamed', '10.0.0.1'],
+    // The member's address is on another network than the Nodes'.
+    ['n1', 'n1.example', '10.1.0.1'],
+    ['n1.old', 'n1.example', '10.1.0.1'],
+  ] as const) {
+    const both = [registered(old, 'Unknown', address), registered(current, 'True', address)];
+    for (const listed of [both, both.toReversed()]) {
+      const found = new Topology(members, listed, []);
+      assert.equal(found.nodeOf('n1'), current);
+      assert.deepEqual([found.notReadyIds(), found.ambiguousMembers], [[], []]);
+      const apiServers = [{ address, port: 6443, isExternal: true }];
+      assert.deepEqual(found.discover(apiServers, []), {
+        apiServers: [{ address, port: 6443, isExternal: false }],
+        nonMemberNodes: [],
+      });
+    }
+  }
+});
+
+test('a member is ambiguous while both of its Nodes are ready, or neither is', () => {
+  for (const ready of ['True', 'Unknown'] as const) {
+    const both = ['renamed', 'n1'].map((name) => registered(name, ready, '10.0.0.1'));
+    const found = new Topology(members, both, []);
+    assert.equal(found.nodeOf('n1'), 'n1');
+    assert.deepEqual(found.ambiguousMembers, [{ member: 'n1', nodes: ['n1', 'renamed'] }]);
+  }
+});
+
+test("a member whose Node is not ready does not take another host's Node", () => {
+  for (const [own, other] of [
+    // All Nodes have the same ExternalIP, which is n1's address.
+    [['10.1.0.1', '10.0.0.1'], registered('worker', 'True', '10.1.0.5', '10.0.0.1')],
+    // All Nodes have the same InternalIP, as behind VirtualBox's NAT.
+    [['10.0.2.15'], registered('worker', 'True', '10.0.2.15')],
+    [['10.0.0.1'], registered('n2', 'True', '10.0.0.1')],
+    [['10.0.0.1'], registered('n1.other-site', 'True', '10.5.0.1')],
+  ] as const) {
+    const found = new Topology(members, [registered('n1', 'Unknown', ...own), other], []);
+    assert.equal(found.nodeOf('n1'), 'n1');
+    assert.deepEqual(found.ambiguousMembers, []);
+  }
+});

@@ -1,0 +1,92 @@
+/** Decides which Node each member runs on. Pure. */
+
+import type { AmbiguousMember } from '../../cluster/kubernetes.ts';
+import type { MemberHost } from './protocol.ts';
+
+interface KnownNode {
+  readonly name: string;
+  readonly addresses: readonly string[];
+  readonly isNotReady: boolean;
+  readonly kubelet?: { readonly address: string };
+}
+
+export interface NodeMatches {
+  readonly memberByNode: ReadonlyMap<string, MemberHost>;
+  /** The names of the Nodes that members' hosts have left behind under former names. */
+  readonly stale: ReadonlySet<string>;
+  readonly ambiguous: readonly AmbiguousMember[];
+}
+
+/** The ways in which a Node can match a member, the most reliable first. */
+const rules: readonly ((node: KnownNode, member: MemberHost) => boolean)[] = [
+  (node, member) => node.addresses.includes(member.address),
+  (node, member) => node.name === member.name,
+  (node, member) =>
+    node.name.startsWith(`${member.name}.`) || member.name.startsWith(`${node.name}.`),
+];
+
+/**
+ * Matches each member to a Node: by its address, or else by its name, or else by its name without
+ * the domain.
+ *
+ * Suppose that the host n2 registers again as n2.example.com. Its old Node stays behind as not
+ * ready, and still has the member's name and address. So if a member has several Nodes, the only
+ * ready one takes precedence over those rules.
+ */
+export function matchNodes(
+  members: readonly MemberHost[],
+  nodes: readonly KnownNode[],
+): NodeMatches {
+  const memberByNode = new Map<string, MemberHost>();
+  const nodeByMember = new Map<MemberHost, KnownNode>();
+  const isFree = ({ name }: KnownNode): boolean => !memberByNode.has(name);
+  for (const matches of rules) {
+    for (const member of members.filter((it) => !nodeByMember.has(it))) {
+      const [node, second] = nodes.filter((each) => isFree(each) && matches(each, member));
+      if (node === undefined || second !== undefined) continue;
+      memberByNode.set(node.name, member);
+      nodeByMember.set(member, node);
+    }
+  }
+
+  const stale = new Set<string>();
+  const ambiguous: AmbiguousMember[] = [];
+  const unmatched = nodes.filter(isFree);
+  for (const member of members) {
+    const matched = nodeByMember.get(member);
+    const candidates = candidatesOf(member, matched, unmatched.filter(isFree));
+    if (candidates.length < 2) continue;
+    const names = candidates.map(({ name }) => name).sort();
+    const [ready, second] = candidates.filter(({ isNotReady }) => !isNotReady);
+    if (ready === undefined || second !== undefined) {
+      ambiguous.push({ member: member.name, nodes: names });
+      continue;
+    }
+    if (matched !== undefined) memberByNode.delete(matched.name);
+    memberByNode.set(ready.name, member);
+    for (const name of names) stale.add(name);
+  }
+  return { memberByNode, stale: stale.difference(memberByNode), ambiguous };
+}
+
+/**
+ * The Nodes that the member's host may have registered.
+ *
+ * A Node of another host can match a member too, for example if all Nodes have the same ExternalIP.
+ * The member must not move there when its own Node fails. So once the rules have chosen a Node,
+ * another Node counts only if it also has the address of the chosen Node's kubelet.
+ */
+function candidatesOf(
+  member: MemberHost,
+  matched: KnownNode | undefined,
+  free: readonly KnownNode[],
+): readonly KnownNode[] {
+  if (matched === undefined) {
+    const byRule = rules.map((matches) => free.filter((node) => matches(node, member)));
+    return byRule.find(({ length }) => length > 0) ?? [];
+  }
+  const onSameHost = free.filter(({ addresses }) =>
+    addresses.some((address) => address === matched.kubelet?.address),
+  );
+  return [matched, ...onSameHost.filter((node) => rules.some((matches) => matches(node, member)))];
+}
