@@ -59,8 +59,7 @@ unclassified: >-
 fence-failed: >-
   Only if another member holds the VIPs, which the first line of `status` shows. This host cannot take them over in the next failure.
 guard-missing: >-
-  Yes. Clients are served, but the host has less protection against a second fault. See the
-  [example](../guides/troubleshooting.md#a-host-has-lost-one-of-its-fences).
+  Yes. Clients are served, but the host has less protection against a second fault.
 nft-unusable: >-
   Only if this host holds no VIP that needs UDP frontends or egress. Otherwise drain the member first. See
   [what stops working](../guides/troubleshooting.md#nft-crashes).
@@ -142,7 +141,7 @@ data-path-failing: >-
 data-path-pending: >-
   Yes. It normally ends within seconds. Until then, this host refuses the clients of that frontend.
 bgp-session: >-
-  Only if each routed VIP is still announced through another session. See the [example](../guides/troubleshooting.md#a-bgp-session-is-down).
+  Only if each routed VIP is still announced through another session. See [Check the sessions](../guides/bgp.md#check-the-sessions).
 bgp-no-gateway: >-
   Only if other members announce the routed VIPs. This host has no session with that peer.
 bgp-peer-ignored: >-
@@ -192,7 +191,7 @@ service-not-forwarded: >-
   No. Clients reach the holder, but not the pods, and there is no better node to move the VIP to. See
   [The Service has an address, but does not answer](../guides/troubleshooting.md#the-service-has-an-address-but-does-not-answer).
 service-at-risk: >-
-  Only if `holdfast service check` passes and your own clients work. See the [example](../guides/troubleshooting.md#a-holders-rules-may-be-outdated).
+  Only if `holdfast service check` passes and your own clients work.
 speakers-older: >-
   Yes. Members of different versions work together. Finish the [upgrade](../guides/upgrade.md) when it suits you.
 node-unreachable: >-
