@@ -35,6 +35,7 @@ export function wireServiceProbes(c: Components, link: AnnounceLink): ServicePro
     grantor: c.member.grants.grantor,
     places: () => c.member.serviceVips.places(),
     held: () => c.member.serviceVips.held(),
+    isSilent: (address, id) => c.member.serviceVips.spreader()?.isSilent(address, id) === true,
     ipOf: c.addresses.ipOf,
     openSocket: openProbeSocket,
     links: () => c.table.links(),

@@ -14,6 +14,8 @@ export interface Snapshot {
   readonly selfId: NodeId;
   /** The live members. */
   readonly hosts: ReadonlyMap<NodeId, Host>;
+  /** Whether the member's host does not answer on the link of this spread VIP. */
+  readonly isSilent: (address: string, id: NodeId) => boolean;
 }
 
 export interface ProbedVip extends Allocation {
@@ -92,6 +94,31 @@ export function isCandidate({ state, hosts }: Snapshot, id: NodeId, vip: Allocat
     host.refuses.has(vip.pool) ||
     host.refuses.has(vip.address)
   );
+}
+
+/**
+ * Whether the VIP's holder may spread connections to this member. That needs no agent on the
+ * member's host. A host that does not answer on the link is left out already.
+ */
+export function isSpreadTo({ isSilent }: Snapshot, id: NodeId, vip: Allocation): boolean {
+  const hasPod = vip.spread?.nodes.some((it) => it.id === id) === true;
+  return hasPod && isEligible(id, vip) && !isSilent(vip.address, id);
+}
+
+/**
+ * Whether clients of the VIP could be sent through this member, so that it is worth probing.
+ *
+ * A member without an agent is thus probed only for spread VIPs. Its silence for another VIP would
+ * mean nothing, because a killed agent leaves a fence on the VIPs that it held.
+ */
+export function isTarget(snapshot: Snapshot, id: NodeId, vip: Allocation): boolean {
+  return isCandidate(snapshot, id, vip) || isSpreadTo(snapshot, id, vip);
+}
+
+/** The live members, and the other members that have a pod behind one of these spread VIPs. */
+export function membersFor({ hosts }: Snapshot, vips: readonly Allocation[]): NodeId[] {
+  const withPods = vips.flatMap(({ spread }) => spread?.nodes.map(({ id }) => id) ?? []);
+  return [...new Set([...hosts.keys(), ...withPods])];
 }
 
 /**

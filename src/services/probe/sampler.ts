@@ -8,7 +8,8 @@
  * 3. Cross-check: a suspect is probed for other namespaces' VIPs, to see whether it fails for all
  *    (generalization.ts).
  *
- * The confirmed failures (failures.ts) become replicated state, and placement avoids those members.
+ * The confirmed failures (failures.ts) become replicated state. Placement avoids those members, and
+ * the holders of spread VIPs send them no new connections.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { hasSeenProxy } from '../../cluster/grants/forwarding.ts';
@@ -34,7 +35,9 @@ import {
   chooseProbers,
   type Group,
   inTurn,
-  isCandidate,
+  isSpreadTo,
+  isTarget,
+  membersFor,
   type ProbedVip,
   probeOf,
   type Snapshot,
@@ -124,7 +127,7 @@ export class Sampler {
     const round: Round = {
       group,
       snapshot,
-      probers: { ids, run: this.#deps.run },
+      probers: { ids, run: (id, probes) => this.#run(group, id, probes) },
       working: held.filter(({ address }) => this.#history.get(address)?.misses === 0),
       answering: new Set(),
     };
@@ -164,11 +167,27 @@ export class Sampler {
     this.#generalize(round);
   }
 
+  /**
+   * Runs probes on a member, and counts a `relayed` SYN for a spread VIP as unanswered.
+   *
+   * Suppose that n4 has lost kube-proxy's rules. It routes the SYN on to the holder, which answers.
+   * For other VIPs that proves nothing, because some service proxies do let the node with the pod
+   * reply in place of the node that got the SYN. But each node of a spread VIP has a pod of its
+   * own, and must answer itself.
+   */
+  async #run({ vips }: Group, prober: NodeId, probes: readonly Probe[]): Promise<Result[]> {
+    return (await this.#deps.run(prober, probes)).map((result) =>
+      result.outcome === 'relayed' && vips.get(result.address)?.spread !== undefined
+        ? { ...result, outcome: 'silent' }
+        : result,
+    );
+  }
+
   #generalize({ group, snapshot, working }: Round): void {
     this.#failures.generalize((id, answersOthers) =>
       scopeOf({
         all: [...group.vips.values()],
-        testable: working.filter((vip) => isCandidate(snapshot, id, vip)),
+        testable: working.filter((vip) => isTarget(snapshot, id, vip)),
         failed: this.#failedVips(group, id),
         answersOthers,
         mayBePolicy: this.#failures.mayBePolicy(id),
@@ -226,7 +245,7 @@ export class Sampler {
   /**
    * Returns this round's probes of the members. Each member is probed for:
    * - one VIP that is known to work, which is one that the member holds if it holds any
-   * - one VIP whose connections are spread to the member
+   * - one VIP whose connections are spread to the member, or several if it has failed for any VIP
    * - VIPs for which it has failed before, so that its recovery is noticed
    */
   #memberProbes({ group, snapshot, working }: Round): Probe[] {
@@ -237,13 +256,15 @@ export class Sampler {
       SEARCH_WINDOW,
     );
     const others = inTurn(working, this.#rounds, SEARCH_WINDOW);
-    return [...snapshot.hosts.keys()].flatMap((id) => {
+    return membersFor(snapshot, spread).flatMap((id) => {
       const sample = [...inTurn(byHolder.get(id) ?? [], this.#rounds, 1), ...others].find((vip) =>
-        isCandidate(snapshot, id, vip),
+        isTarget(snapshot, id, vip),
       );
-      const served = spread.find((vip) => isCandidate(snapshot, id, vip));
       const failed = inTurn(this.#failedVips(group, id), this.#rounds, RETRIES_PER_ROUND);
-      return [...new Set([sample, served, ...failed])].flatMap((vip) =>
+      const served = spread
+        .filter((vip) => isSpreadTo(snapshot, id, vip) && !this.#failures.explains(id, vip.address))
+        .slice(0, failed.length > 0 ? COMPARISONS_PER_ROUND : 1);
+      return [...new Set([sample, ...served, ...failed])].flatMap((vip) =>
         vip ? probeOf('syn', vip, id) : [],
       );
     });
@@ -310,8 +331,8 @@ export class Sampler {
 
   /**
    * Compares and cross-checks the silent VIPs, which are steps 2 and 3 at the top of this file. A
-   * member's failure is not recorded if, when the probes end, the member is no longer eligible to
-   * hold that VIP.
+   * member's failure is not recorded if, when the probes end, that VIP's clients can no longer be
+   * sent through the member.
    */
   async #investigate(round: Round, vips: readonly ProbedVip[]): Promise<void> {
     const first = await Promise.all(vips.map((vip) => this.#compare(round, vip)));
@@ -333,7 +354,7 @@ export class Sampler {
     for (const { address, ids, soleMember } of verdicts) {
       const vip = now?.state.services?.allocations.get(address);
       for (const id of ids) {
-        if (!now || !vip || !isCandidate(now, id, vip)) continue;
+        if (!now || !vip || !isTarget(now, id, vip)) continue;
         if (hasCapacity(this.#failedVips(round.group, id), vip))
           this.#failures.synFailed(id, address, round.answering.has(id), id === soleMember);
       }
@@ -359,7 +380,7 @@ export class Sampler {
       inTurn(vips, this.#rounds, SEARCH_WINDOW)
         .filter(
           (vip) =>
-            !compared.includes(vip) && [...suspectIds].some((id) => isCandidate(snapshot, id, vip)),
+            !compared.includes(vip) && [...suspectIds].some((id) => isTarget(snapshot, id, vip)),
         )
         .slice(0, 2);
     return [...new Set([unrelated, own, shared, working].flatMap(pick))].slice(
@@ -368,10 +389,10 @@ export class Sampler {
     );
   }
 
-  /** Probes the VIP on every member that could hold it. */
+  /** Probes the VIP on every member through which its clients could be sent. */
   async #compare(round: Round, vip: ProbedVip): Promise<Comparison> {
     const { snapshot, probers } = round;
-    const targets = [...snapshot.hosts.keys()].filter((id) => isCandidate(snapshot, id, vip));
+    const targets = membersFor(snapshot, [vip]).filter((id) => isTarget(snapshot, id, vip));
     const results = await fromAll(
       probers,
       targets.map((id) => probeOf('syn', vip, id)),

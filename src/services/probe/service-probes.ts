@@ -54,6 +54,7 @@ export interface ServiceProbesDeps
     AnswersDeps,
     ConfiguredDeps,
     Pick<SecondAnswersDeps, 'isGranted' | 'lacksStrictArp'>,
+    Pick<Snapshot, 'isSilent'>,
     Pick<EvidenceDeps, 'describe'> {
   readonly link: AnnounceLink;
   readonly node: Pick<ClusterNode, 'view' | 'onView' | 'propose'>;
@@ -208,9 +209,10 @@ export class ServiceProbes implements ServiceProbeOperations {
   }
 
   #snapshot(): Snapshot | null {
-    const view = this.#deps.node.view();
-    const hosts = this.#deps.grantor.hosts(view);
-    return hosts && { state: view.state, selfId: view.selfId, hosts };
+    const { node, grantor, isSilent } = this.#deps;
+    const view = node.view();
+    const hosts = grantor.hosts(view);
+    return hosts && { state: view.state, selfId: view.selfId, hosts, isSilent };
   }
 
   readonly #run: RunProbes = async (prober, probes) => {

@@ -19,6 +19,7 @@ import {
   withPlacement,
 } from '../../../src/cluster/state/services.ts';
 import { servicesToProto } from '../../../src/cluster/state/services-codec.ts';
+import { spreadNodes } from '../../../src/cluster/state/spread.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import { ARP_PENALTY_MS } from '../../../src/services/probe/failures.ts';
 import { Monitor } from '../../../src/services/probe/monitor.ts';
@@ -34,13 +35,17 @@ class Model {
   readonly clock = new VirtualClock();
   state: ClusterState & { readonly services: ServiceState };
   drops: (probe: Probe, prober: string) => boolean = () => false;
+  /** The members that have no rules of kube-proxy, and route each SYN on to the holder. */
+  readonly withoutRules = new Set<string>();
+  /** The members whose host does not answer on the link. */
+  readonly silentIds = new Set<string>();
   hasSourceRanges = false;
   /** By VIP, the member that has all of its pods. */
   readonly soleMembers = new Map<string, string>();
   sent = 0;
   moves = 0;
   commits = 0;
-  readonly #hosts: ReadonlyMap<string, Host>;
+  readonly #hosts: Map<string, Host>;
   #monitor: Monitor | undefined;
   #index = 0;
 
@@ -76,15 +81,16 @@ class Model {
     this.#monitor = new Monitor({
       clock: this.clock,
       log: silentLogger,
-      snapshot: () => ({ state: this.state, selfId, hosts: this.#hosts }),
+      snapshot: () => ({
+        state: this.state,
+        selfId,
+        hosts: this.#hosts,
+        isSilent: (_, id) => this.silentIds.has(id),
+      }),
       shouldAnswer: async () => !this.hasSourceRanges,
       soleMemberOf: async ({ address }) => this.soleMembers.get(address),
       run: async (prober, probes) => {
-        const results = probes.map((probe) => {
-          const outcome: ProbeOutcome =
-            probe.kind !== 'held' && this.drops(probe, prober) ? 'silent' : 'answered';
-          return { ...probe, prober, outcome };
-        });
+        const results = probes.map((it) => ({ ...it, prober, outcome: this.#outcome(it, prober) }));
         this.sent += probes.length;
         if (results.some(({ outcome }) => outcome === 'silent')) await sleep(this.clock, 360);
         return results;
@@ -110,6 +116,18 @@ class Model {
     await this.clock.advance(ms);
   }
 
+  stopAgent(id: string): void {
+    this.#hosts.delete(id);
+    this.#place();
+  }
+
+  /** How many spread VIPs still send new connections to the member. */
+  spreadTo(id: string): number {
+    return [...this.state.services.allocations.values()]
+      .flatMap((vip) => spreadNodes(this.state, vip, () => false))
+      .filter((it) => it.id === id && it.reason === '').length;
+  }
+
   load(id: string): number {
     return [...this.state.services.assignments.values()].filter(({ owner }) => owner === id).length;
   }
@@ -118,6 +136,13 @@ class Model {
     return (this.state.services.probes?.failures ?? [])
       .map(({ id, kind }) => `${id} ${kind}`)
       .sort();
+  }
+
+  #outcome(probe: Probe, prober: string): ProbeOutcome {
+    if (probe.kind !== 'held' && this.drops(probe, prober)) return 'silent';
+    if (probe.kind !== 'syn' || !this.withoutRules.has(probe.target)) return 'answered';
+    const holder = this.state.services.assignments.get(probe.address)?.owner;
+    return holder === probe.target || holder === prober ? 'silent' : 'relayed';
   }
 
   #place(): void {
@@ -133,7 +158,7 @@ class Model {
       this.state.services,
       command,
       ++this.#index,
-      new Set(this.#hosts.keys()),
+      new Set(this.state.members.map(({ id }) => id)),
     );
     this.state = { ...this.state, services };
   }
@@ -224,6 +249,48 @@ test('a holder that does not forward is empty in 5 s, however the namespaces sha
     await model.run(5_000, noForwarding('m0'));
     assert.equal(model.load('m0'), 0, `${count} VIPs in the first namespace`);
   }
+});
+
+for (const [members, count] of [
+  [3, 1],
+  [4, 1],
+  [4, 12],
+] as const) {
+  for (const [agent, fault] of [
+    ['stopped', 'drops SYNs'],
+    ['stopped', 'has no rules'],
+    ['running', 'has no rules'],
+  ]) {
+    test(`1 of ${members} nodes ${fault}, agent ${agent}: ${count} VIPs avoid it in 10 s`, async () => {
+      const model = await Model.settled(members, count + 1, tenants(count));
+      await model.clock.advance(10_000);
+      if (agent === 'stopped') model.stopAgent('m2');
+      await model.clock.advance(10_000);
+      assert.deepEqual([model.spreadTo('m2'), model.failures()], [count, []]);
+      if (fault === 'has no rules') model.withoutRules.add('m2');
+      await model.run(10_000, fault === 'drops SYNs' ? noForwarding('m2') : () => false);
+      assert.deepEqual([model.spreadTo('m2'), model.failures()], [0, ['m2 syn']]);
+      model.withoutRules.clear();
+      await model.run(5_000, () => false);
+      assert.deepEqual([model.spreadTo('m2'), model.failures()], [count, []]);
+    });
+  }
+}
+
+test('a node without an agent is not blamed for its fence, or for being switched off', async () => {
+  const model = await Model.settled(4, 12, (vip, at) => (at === 0 ? tenants(1)(vip, at) : vip));
+  model.stopAgent('m2');
+  await model.run(30_000, ({ target, address }) => target === 'm2' && address !== firstVip);
+  model.silentIds.add('m2');
+  await model.run(30_000, ({ target }) => target === 'm2');
+  assert.equal(model.commits, 0);
+});
+
+test("the holder's reply in place of another node is no fault unless the VIP is spread", async () => {
+  const model = await Model.settled(3, 1);
+  model.withoutRules.add('m2');
+  await model.clock.advance(30_000);
+  assert.equal(model.commits, 0);
 });
 
 /** Versions before 0.12.0 apply a stored general failure to all VIPs, including `Local` ones. */
