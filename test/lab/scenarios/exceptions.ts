@@ -19,6 +19,7 @@ import {
 } from './history.ts';
 import type { Violation } from './rules.ts';
 import { isOutside, type ServicePlan, type State, type Step, vipsOf } from './scenario.ts';
+import { candidatesOf, faultsDuring, hasQuorum, hasSoundCandidate, isBroken } from './soundness.ts';
 
 export interface Exception {
   readonly name: string;
@@ -81,7 +82,7 @@ export const exceptions: readonly Exception[] = [
   },
   {
     name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
-    rules: [2, 4, 6, 7],
+    rules: [2, 4, 6, 7, 13],
     limit:
       'docs/reference/known-issues.md#some-connections-to-a-cluster-service-time-out-on-bridged-nics',
     applies: (violation, history) =>
@@ -371,7 +372,71 @@ export const exceptions: readonly Exception[] = [
       return at - from <= (awaitsGrant ? firstGrantMs(history) : ANNOUNCEMENTS_MS);
     },
   },
+  {
+    // MetalLB leaves the choice of a pod to kube-proxy too. Rule 7 says where Holdfast does better.
+    name: 'kube-proxy sends connections to the pod of a dead node until Kubernetes withdraws the pod',
+    rules: [13],
+    limit: 'docs/guides/dead-nodes.md',
+    applies: (violation, history) => {
+      const faults = faultsDuring(history, violation);
+      const isInside = violation.client !== undefined && !isOutside(violation.client);
+      return plansOf(violation, history).some(
+        ([{ policy, pods }, { deadPods }]) =>
+          (isInside || policy === 'Cluster') &&
+          pods.some((it) => isBroken('pod', it, faults) && !deadPods.includes(it)),
+      );
+    },
+  },
+  {
+    // MetalLB has no such probe, and keeps a VIP on any node that does not forward.
+    name: 'A node that does not forward keeps its clients if the Service probe cannot compare it with another',
+    rules: [1, 13],
+    limit:
+      'docs/reference/known-issues.md#some-connections-to-a-service-fail-and-the-verdict-stays-healthy',
+    applies: isDroppedUnnoticed,
+  },
+  {
+    // The lab has no watchdog, so its agents stay frozen for longer than real ones.
+    name: 'The clients on a member use the rules of its hung agent until the watchdog ends that agent',
+    rules: [13],
+    limit: 'docs/reference/failures.md#hang',
+    applies: (violation, history) => {
+      const { client } = violation;
+      const { clientNode } = currentState(history);
+      return (
+        client?.service === null &&
+        !isOutside(client) &&
+        faultsDuring(history, violation).some(
+          ({ step, hosts }) => step.kind === 'hung-agent' && hosts.includes(clientNode),
+        )
+      );
+    },
+  },
 ];
+
+/** Whether an outside client reaches a node that does not forward, where the probe is blind. */
+function isDroppedUnnoticed(violation: Violation, history: History): boolean {
+  const { client } = violation;
+  if (client === undefined || !isOutside(client)) return false;
+  const faults = faultsDuring(history, violation);
+  const dropping = faults.flatMap(({ step, hosts }) =>
+    step.kind === 'no-forwarding' ? hosts : [],
+  );
+  const holders = holdersDuring(history, client.vip, violation);
+  return plansOf(violation, history).some(([service, state]) => {
+    const spreadOver = service.policy === 'spread' ? service.pods : [];
+    const isInPath = dropping.some((it) => holders.has(it) || spreadOver.includes(it));
+    const canCompare =
+      isProbed(service, state) &&
+      hasQuorum(state, faults) &&
+      hasSoundCandidate(service, state, faults);
+    return isInPath && !canCompare;
+  });
+}
+
+function isProbed({ protocols, sourceRanges }: ServicePlan, { probe }: State): boolean {
+  return probe && protocols.includes('tcp') && sourceRanges !== 'router';
+}
 
 /** The hosts that held the client's VIP when its connection began. */
 function acceptorsOf({ client, since }: Violation, history: History): Set<string> {
@@ -417,13 +482,6 @@ function faultsOfServer({ server, at }: Violation, history: History): Period[] {
   return periodsDuring(history, { since: at, at }).filter(({ hosts }) =>
     hosts.includes(server ?? ''),
   );
-}
-
-function candidatesOf({ policy, pods }: ServicePlan, { hosts, drained }: State): string[] {
-  return hosts
-    .filter(({ name, role, isNode }) => role !== null && isNode && !drained.includes(name))
-    .map(({ name }) => name)
-    .filter((name) => policy === 'Cluster' || pods.includes(name));
 }
 
 export function hasNoCandidate(service: ServicePlan, state: State): boolean {
@@ -586,9 +644,8 @@ function canShowAllPodsOnHolder(service: ServicePlan, state: State): boolean {
 
 /** The probe moves a VIP within seconds, but only to a member that answers every SYN. */
 function canProbeFindPod(service: ServicePlan, state: State): boolean {
-  const { pods, protocols, sourceRanges } = service;
-  const canProbe = state.probe && protocols.includes('tcp') && sourceRanges !== 'router';
-  const live = pods.filter((it) => !state.deadPods.includes(it));
+  const canProbe = isProbed(service, state);
+  const live = service.pods.filter((it) => !state.deadPods.includes(it));
   return canProbe && live.length === 1 && candidatesOf(service, state).includes(live[0] ?? '');
 }
 

@@ -4,6 +4,7 @@
  */
 import { intBetween, type Prng, pick, prng } from '../../../src/base/prng.ts';
 import {
+  backendFaults,
   type Configuration,
   type Fault,
   type HostPlan,
@@ -51,6 +52,7 @@ function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
     withTurnRequest,
     withHungHost,
     withStaleAnnouncement,
+    withFailingServer,
   ];
   return shapes.reduce((it, shape) => shape(random, it), scenario);
 }
@@ -165,11 +167,57 @@ function withStaleAnnouncement(random: Prng, scenario: Scenario): Scenario {
   return random() < 0.3 ? withLateStep(scenario, { kind: 'stale-announcement' }) : scenario;
 }
 
+/**
+ * A host stops serving although its kernel answers. Mostly its agent is away too, and so cannot
+ * tell the other members.
+ */
+function withFailingServer(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.8) return scenario;
+  const { configuration } = scenario;
+  const server = serverFaultOf(random, configuration);
+  const kind = pick(random, ['stopped-agent', 'stopped-agent', 'hung-agent'] as const);
+  const agent: Fault = { ...server, kind };
+  const together = (first: Fault, second: Fault, host = 'same-host'): Fault[] => [
+    { ...first, overlaps: true },
+    { ...second, host },
+  ];
+  const { clientNode } = configuration;
+  // Without their agent, the clients on a member depend on the holder's server.
+  const isApart = server.kind.endsWith('-backend') && membersOf(configuration).includes(clientNode);
+  const faults = pick(random, [
+    together(agent, server),
+    together(agent, server),
+    together(agent, server),
+    together(server, agent),
+    isApart ? together({ ...agent, host: clientNode }, server, 'leader') : together(server, agent),
+    [server],
+    [pick(random, [server, { ...agent, kind: 'stopped-agent' as const }])],
+  ]);
+  return withLateStep(scenario, ...faults);
+}
+
+/** Mostly where another backend or pod remains, and where the holder passes clients on. */
+function serverFaultOf(random: Prng, configuration: Configuration): Fault {
+  const { hosts, controlPlane, services } = configuration;
+  const hasFollowers = hosts.filter(({ role }) => role === 'voter').length > 1;
+  if (controlPlane !== null && random() < (hasFollowers ? 0.85 : 0.15)) {
+    const host = pick(random, ['follower', 'follower', 'leader']);
+    return { kind: pick(random, backendFaults), host, overlaps: false };
+  }
+  const spread = services.find(({ policy }) => policy === 'spread');
+  const members = membersOf(configuration);
+  const pods = (spread ?? pick(random, services)).pods.filter((it) => members.includes(it));
+  if (pods.length === 0 || (spread === undefined && random() < 0.6))
+    return { kind: 'no-forwarding', host: 'holder', overlaps: false };
+  const kind = pick(random, ['no-forwarding', 'no-forwarding', 'dead-pod'] as const);
+  return { kind, host: pick(random, pods), overlaps: false };
+}
+
 /** A turn request stays last. */
-function withLateStep(scenario: Scenario, step: Step): Scenario {
+function withLateStep(scenario: Scenario, ...late: readonly Step[]): Scenario {
   const { steps } = scenario;
   const at = steps.at(-1)?.kind === 'switched-off' ? -1 : steps.length;
-  return { ...scenario, steps: steps.toSpliced(at, 0, step) };
+  return { ...scenario, steps: steps.toSpliced(at, 0, ...late) };
 }
 
 function configurationOf(random: Prng): Configuration {

@@ -22,6 +22,7 @@ import { IdleConnections } from './idle.ts';
 import { isDecided } from './idle-rule.ts';
 import { runIngress } from './ingress.ts';
 import type { Kubernetes } from './kubernetes.ts';
+import { undecidedOutages } from './outage-rule.ts';
 import { recordCalls } from './partner.ts';
 import { SETTLED_MS } from './reply-rule.ts';
 import { allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
@@ -139,6 +140,7 @@ class Player {
       clients: clientsOf(scenario.configuration),
       namespaceOf: (place) => site.namespaceOf(place),
       largeReplies: scenario.network === 'small-path-mtu',
+      isUnready: (server) => site.isUnready(server),
     };
     this.#traffic = new Traffic(history, options);
     this.#idle = {
@@ -227,7 +229,8 @@ class Player {
   /** Null if it concerns a host that a fault is affecting. */
   #begin(step: Step, { hosts }: Action): Period | null {
     const { now, periods } = this.#history;
-    const isBusy = hosts.some((host) => this.#steps.faulty.includes(host));
+    const isSecondFault = isFault(step) && step.host === 'same-host';
+    const isBusy = !isSecondFault && hosts.some((host) => this.#steps.faulty.includes(host));
     const skipped = { to: now, refusal: 'a fault is active there' };
     const period: Period = { step, hosts, from: now, to: null, ...(isBusy && skipped) };
     periods.push(period);
@@ -285,15 +288,17 @@ class Player {
   }
 
   async #heal(): Promise<void> {
+    const history = this.#history;
     const heals = this.#heals.splice(0);
     if (heals.length === 0) return;
+    await this.#until(() => unexcused(history, undecidedOutages(history)).length === 0);
     await this.#wake(this.#idle.during);
     for (const heal of heals) await heal();
     // Busy connections are deep in TCP's backoff. The ingress keeps its own, for rule 9.
     this.#traffic.closeConnections();
     await this.#recover();
-    const judgedAt = this.#history.now + SETTLED_MS + STATUS_EVERY_MS;
-    await this.#until(() => this.#history.now > judgedAt);
+    const judgedAt = history.now + SETTLED_MS + STATUS_EVERY_MS;
+    await this.#until(() => history.now > judgedAt);
     await this.#wake(this.#idle.after);
     this.#idle.after.open();
     await this.#until(() => !this.#idle.after.isOpening);

@@ -84,3 +84,21 @@ test('a quick reboot finds in 0.10.0: idle connections hang', async () => {
   assert.equal(error, null);
   assert.deepEqual(new Set(findings.map(({ rule }) => rule)), new Set([12]), timeline);
 });
+
+test('a stopped agent finds in 0.12.0: its unready server keeps getting connections', async () => {
+  await using newer = new Lane(
+    releases.find(({ version }) => version === '0.12.0') ?? assert.fail(),
+  );
+  const steps = [
+    { kind: 'stopped-agent', host: 'follower', overlaps: true },
+    { kind: 'unready-backend', host: 'same-host', overlaps: false },
+  ] as const;
+  const scenario = generate(28);
+  const { findings, error, timeline } = await newer.play({ ...scenario, network: 'plain', steps });
+  assert.equal(error, null);
+  assert.match(
+    findings.map(({ rule, message }) => `${rule} ${message}`).join('\n'),
+    /^13 client \w+ tcp fd77::100 still fails .* of stopped-agent (n\d) and unready-backend \1$/m,
+    timeline,
+  );
+});

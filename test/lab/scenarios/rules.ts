@@ -21,6 +21,7 @@ import {
   within,
 } from './history.ts';
 import { hangingConnections } from './idle-rule.ts';
+import { lastingOutages } from './outage-rule.ts';
 import { misdirectedReplies } from './reply-rule.ts';
 import { type Client, clientsOf, isFault, membersOf } from './scenario.ts';
 import { outagesAfterYes, refusedTurns } from './stop-rule.ts';
@@ -28,7 +29,7 @@ import { outagesAfterYes, refusedTurns } from './stop-rule.ts';
 const FLAPPING_FAILOVERS = 4;
 
 export interface Violation extends Span {
-  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11 | 12;
+  readonly rule: 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10 | 11 | 12 | 13;
   readonly message: string;
   readonly client?: Client;
   readonly member?: string;
@@ -78,6 +79,7 @@ export function findings(history: History): Violation[] {
     outagesAfterYes,
     refusedTurns,
     hangingConnections,
+    lastingOutages,
   ];
   return unexcused(
     history,

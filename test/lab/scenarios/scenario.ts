@@ -64,7 +64,10 @@ export interface State extends Configuration {
   readonly deadPods: readonly string[];
 }
 
-/** A host's name, `leader`, `follower`, or `holder` for that of the first Service. */
+/**
+ * A host's name, `leader`, `follower`, or `holder` for that of the first Service. A step is skipped
+ * on a host that has a fault, unless its target is `same-host`, which means that very host.
+ */
 export type Target = string;
 
 export type Operation =
@@ -80,6 +83,9 @@ export type Operation =
   | { readonly kind: 'edit-pool'; readonly field: 'addresses' | 'onQuorumLoss' | 'probe' }
   | { readonly kind: 'set-policy'; readonly service: string; readonly to: ServicePlan['policy'] }
   | { readonly kind: 'add-port'; readonly service: string };
+
+/** Of a voter's API server: it has lost etcd, it accepts connections in silence, or it is gone. */
+export const backendFaults = ['unready-backend', 'hung-backend', 'dead-backend'] as const;
 
 export const faultKinds = [
   'power',
@@ -102,6 +108,11 @@ export const faultKinds = [
   'allowed-stop',
   /** A power loss, after which another member asks for a turn to stop. */
   'switched-off',
+  ...backendFaults,
+  /** The agent stops in an orderly way, without asking `can-stop`, and stays stopped. */
+  'stopped-agent',
+  /** A firewall rule on a node drops the new connections of outside clients to Services. */
+  'no-forwarding',
 ] as const;
 
 export interface Fault {

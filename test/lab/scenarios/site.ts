@@ -10,9 +10,11 @@ import { silencePorts } from '../harness/faults.ts';
 import type { Host } from '../harness/host.ts';
 import { startKubeProxy } from '../harness/kube-node.ts';
 import type { Lab } from '../harness/lab.ts';
+import { inNamespace } from '../harness/namespace.ts';
 import { replaceNetworkStack } from '../harness/network-stack.ts';
 import { Networks } from '../harness/networks.ts';
 import { addPod, routeToPod } from '../harness/pods.ts';
+import type { ApiServerMode } from '../harness/programs/api-server-child.ts';
 import { addRouter, defaultRoute, type Router } from '../harness/router.ts';
 import {
   addSecondSwitch,
@@ -69,6 +71,9 @@ export class Site {
   /** Hosts whose Node is deleted. They have no pods, and their service proxy has stopped. */
   readonly #deleted = new Set<string>();
   readonly #hung = new Set<Host>();
+  readonly #apiServers = new Map<Host, ApiServer>();
+  /** The hosts whose API server has lost etcd. */
+  readonly #unready = new Set<string>();
   #joinArgs: readonly string[] = [];
 
   constructor(lab: Lab, router: Router, kubernetes: Kubernetes, scenario: Scenario) {
@@ -134,7 +139,38 @@ export class Site {
 
   /** The backends of the control-plane VIP. */
   async startApiServers(hosts: readonly Host[]): Promise<void> {
-    if (this.#scenario.configuration.controlPlane !== null) await ApiServer.startAll(hosts);
+    if (this.#scenario.configuration.controlPlane === null) return;
+    for (const server of await ApiServer.startAll(hosts)) this.#apiServers.set(server.host, server);
+  }
+
+  async killApiServer(host: Host): Promise<void> {
+    await this.#apiServers.get(host)?.stop();
+  }
+
+  async setApiServerMode(host: Host, mode: ApiServerMode): Promise<void> {
+    this.#unready.delete(host.name);
+    await this.#apiServers.get(host)?.setMode(mode);
+    if (mode === 'etcd-down') this.#unready.add(host.name);
+  }
+
+  isUnready(server: string): boolean {
+    return this.#unready.has(server);
+  }
+
+  /**
+   * Drops only what the node's own kube-proxy has sent to a pod for an outside client. The other
+   * nodes still reach its pod, so a fault that the members can route around fails no client.
+   */
+  async setForwarding(host: Host, forwards: boolean): Promise<void> {
+    const input = forwards
+      ? 'delete table inet fault\n'
+      : `table inet fault {
+          chain forward {
+            type filter hook forward priority 0
+            iifname != "pod0" ct state new ct status dnat th dport ${POD_PORT} drop
+          }
+        }\n`;
+    await must(inNamespace(host.namespace, ['nft', '-f', '-']), { input });
   }
 
   editPool(on: Host, edit: (pool?: PoolDocument) => Partial<PoolDocument>): Promise<unknown> {

@@ -162,6 +162,22 @@ export class Steps {
         };
       case 'hung-agent':
         return { hosts, run: async () => host.pauseAgent(), heal: async () => host.resumeAgent() };
+      case 'stopped-agent':
+        return { hosts, run: () => host.stopAgent(STOP_TIMEOUT_MS), heal: () => host.startAgent() };
+      case 'unready-backend':
+      case 'hung-backend': {
+        const mode = kind === 'hung-backend' ? 'hang' : 'etcd-down';
+        const heal = () => site.setApiServerMode(host, 'ok');
+        return { hosts, run: () => site.setApiServerMode(host, mode), heal };
+      }
+      case 'dead-backend': {
+        const heal = () => site.startApiServers([host]);
+        return { hosts, run: () => site.killApiServer(host), heal };
+      }
+      case 'no-forwarding': {
+        const heal = () => site.setForwarding(host, true);
+        return { hosts, run: () => site.setForwarding(host, false), heal };
+      }
       case 'full-disk':
         return { hosts, run: async () => host.disk.fill(), heal: async () => host.disk.makeRoom() };
       case 'read-only-disk':
@@ -208,6 +224,7 @@ export class Steps {
   /** By the latest status that names a leader. Without a holder, `holder` is the leader. */
   #resolve(target: Target): Host {
     const { lab } = this.#site;
+    if (target === 'same-host') return this.#resolve(this.faulty.at(-1) ?? 'holder');
     if (target === 'follower') {
       const taken = [this.#resolve('leader').name, ...this.faulty];
       return this.#voters().find(({ name }) => !taken.includes(name)) ?? lab.host('n1');

@@ -40,6 +40,8 @@ export interface TrafficOptions {
   readonly namespaceOf: (place: Place) => string | null;
   /** Whether the client behind the router requests replies of many segments. */
   readonly largeReplies: boolean;
+  /** The stand-in API server always replies. A real one that has lost etcd would fail a request. */
+  readonly isUnready: (server: string) => boolean;
 }
 
 export const portOf = ({ service }: Client): number =>
@@ -151,7 +153,9 @@ export class Traffic {
     });
     socket.on('data', (reply) => {
       if (!isLarge) this.#noteReply(client, reply);
-      if (!isLarge || socket.bytesRead >= PAGE_BYTES) this.#finish(pending, null);
+      if (client.service === null && this.#options.isUnready(String(reply).trim()))
+        this.#finish(pending, 'an unready server');
+      else if (!isLarge || socket.bytesRead >= PAGE_BYTES) this.#finish(pending, null);
     });
     socket.on('error', (error) => fail(codeOf(error))).on('end', () => fail('closed'));
   }

@@ -82,6 +82,24 @@ test('150 seeds cover every network, configuration, client, operation and fault'
   );
 });
 
+test('any 60 seeds put two faults on one host many times, some of them on a backend', () => {
+  const pairs = scenarios.map(({ steps }) => {
+    const at = steps.findIndex((step) => isFault(step) && step.host === 'same-host');
+    return at < 0 ? [] : steps.slice(at - 1, at + 1).filter(isFault);
+  });
+  for (const pair of pairs.filter(({ length }) => length > 0)) {
+    assert.deepEqual(
+      pair.map(({ overlaps }) => overlaps),
+      [true, false],
+    );
+  }
+  for (let first = 0; first + 60 <= pairs.length; first++) {
+    const kinds = pairs.slice(first, first + 60).flatMap((pair) => pair.map(({ kind }) => kind));
+    assert.ok(kinds.filter((kind) => kind.endsWith('-agent')).length >= 20, `from ${first}`);
+    assert.ok(kinds.filter((kind) => kind.endsWith('-backend')).length >= 4, `from ${first}`);
+  }
+});
+
 test('pods and clients run on Nodes, and agents are only stopped on members', () => {
   for (const { seed, configuration, steps, network } of scenarios) {
     const nodes = configuration.hosts.filter(({ isNode }) => isNode).map(({ name }) => name);
@@ -99,6 +117,7 @@ test('pods and clients run on Nodes, and agents are only stopped on members', ()
         'holder',
         'leader',
         'follower',
+        'same-host',
         ...(needsNode ? nodes : membersOf(configuration)),
       ];
       assert.ok(valid.includes(step.host), what);
