@@ -10,7 +10,9 @@ export const olderKubernetes = { services: 'v1.29.4', kubeadm: 'v1.31.4' } as co
 export const kubernetesVersion =
   process.env.KUBERNETES_VERSION?.replace(/^v?/, 'v') ?? newestKubernetes;
 export const kubernetesMinor = Number(kubernetesVersion.split('.')[1]);
-export const helmVersion = 'v4.2.0';
+/** Most tests run `helm`. The manual's installations are also tested with `helm3`. */
+export const helmVersions = { helm: 'v4.2.0', helm3: 'v3.19.0' } as const;
+export type Helm = keyof typeof helmVersions;
 
 export const kubernetesPrograms = [
   'kubeadm',
@@ -22,7 +24,11 @@ export const kubernetesPrograms = [
   'kube-scheduler',
 ] as const;
 
-export type Program = (typeof kubernetesPrograms)[number] | 'etcd' | 'helm';
+export type Program = (typeof kubernetesPrograms)[number] | 'etcd' | Helm;
+
+export function isHelm(program: Program): program is Helm {
+  return program in helmVersions;
+}
 
 const cache = fileURLToPath(new URL('../../.cache/kubernetes', import.meta.url));
 /** Debian 12 with containerd and the CNI plugins: the bottom layer of a node's root. */
@@ -33,7 +39,8 @@ export const binaryDirectory = join(programLayer, 'usr/bin');
 
 /** Where a program belongs. Helm runs only outside the nodes. */
 export function cachePath(program: Program): string {
-  return program === 'helm' ? join(cache, `helm-${helmVersion}`) : join(binaryDirectory, program);
+  if (isHelm(program)) return join(cache, `helm-${helmVersions[program]}`);
+  return join(binaryDirectory, program);
 }
 
 /** The path of a real binary. Throws if it is not set up, so that no test is skipped. */

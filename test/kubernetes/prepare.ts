@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import {
   binaryDirectory,
   cachePath,
+  isHelm,
   kubernetesPrograms,
   type Program,
   programLayer,
@@ -30,11 +31,11 @@ async function obtain(program: Program, scratch: string): Promise<string> {
   const installed = await fromPath(program, searchPath);
   if (installed !== null) return installed;
   if (program === 'etcd') return etcdFromDebian(scratch);
-  const mirror = program === 'helm' ? HELM_RELEASE_URL : KUBERNETES_RELEASE_URL;
+  const mirror = isHelm(program) ? HELM_RELEASE_URL : KUBERNETES_RELEASE_URL;
   if (mirror === undefined && which('micromamba', searchPath).length > 0) {
     return fromCondaForge(program, scratch);
   }
-  if (program === 'helm') return helmFromRelease(scratch, mirror ?? 'https://get.helm.sh');
+  if (isHelm(program)) return helmFromRelease(program, scratch, mirror ?? 'https://get.helm.sh');
   return fromRelease(program, scratch, mirror ?? 'https://dl.k8s.io/release');
 }
 
@@ -43,7 +44,7 @@ process.umask(0o022);
 mkdirSync(binaryDirectory, { recursive: true });
 const scratch = mkdtempSync(`${programLayer}-download-`);
 try {
-  for (const program of [...kubernetesPrograms, 'etcd', 'helm'] as const) {
+  for (const program of [...kubernetesPrograms, 'etcd', 'helm', 'helm3'] as const) {
     const target = cachePath(program);
     if (existsSync(target) || (selected.length > 0 && !selected.includes(program))) continue;
     // An interrupted copy must not look complete to the next run.

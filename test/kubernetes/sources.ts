@@ -3,14 +3,14 @@ import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { must, run } from '../lab/harness/shell.ts';
-import { helmVersion, kubernetesVersion, type Program } from './binaries.ts';
+import { type Helm, helmVersions, isHelm, kubernetesVersion, type Program } from './binaries.ts';
 
 const TIMEOUT_MS = 900_000;
 
 /** The CPU architecture as Go and OCI name it. */
 export const goArchitecture = process.arch === 'arm64' ? 'arm64' : 'amd64';
 
-const versionArguments: Partial<Record<Program, readonly string[]>> = {
+const versionArguments: Readonly<Record<string, readonly string[]>> = {
   helm: ['version', '--short'],
   kubeadm: ['version', '-o', 'short'],
   kubectl: ['version', '--client'],
@@ -26,29 +26,29 @@ export function which(name: string, searchPath: string): readonly string[] {
 
 /** The first installed copy that has the pinned version (for etcd, any 3.5), or null. */
 export async function fromPath(program: Program, searchPath: string): Promise<string | null> {
-  for (const path of which(program, searchPath)) {
-    const { stdout } = await run([path, ...(versionArguments[program] ?? ['--version'])]);
+  const name = isHelm(program) ? 'helm' : program;
+  for (const path of which(name, searchPath)) {
+    const { stdout } = await run([path, ...(versionArguments[name] ?? ['--version'])]);
     const [version = ''] = /v?\d+\.\d+\.\d+/.exec(stdout) ?? [];
-    const pinned = program === 'helm' ? helmVersion : kubernetesVersion;
+    const pinned = isHelm(program) ? helmVersions[program] : kubernetesVersion;
     if (program === 'etcd' ? version.startsWith('3.5.') : version === pinned) return path;
   }
   return null;
 }
 
 export async function fromCondaForge(program: Program, scratch: string): Promise<string> {
-  const prefix = join(scratch, program === 'helm' ? 'conda-helm' : 'conda');
+  const prefix = join(scratch, isHelm(program) ? `conda-${program}` : 'conda');
   if (!existsSync(prefix)) {
-    const packages =
-      program === 'helm'
-        ? [`kubernetes-helm=${helmVersion.slice(1)}`]
-        : ['server', 'node', 'client'].map(
-            (part) => `kubernetes-${part}=${kubernetesVersion.slice(1)}`,
-          );
+    const packages = isHelm(program)
+      ? [`kubernetes-helm=${helmVersions[program].slice(1)}`]
+      : ['server', 'node', 'client'].map(
+          (part) => `kubernetes-${part}=${kubernetesVersion.slice(1)}`,
+        );
     await must(['micromamba', 'create', '-qy', '-p', prefix, '-c', 'conda-forge', ...packages], {
       timeoutMs: TIMEOUT_MS,
     });
   }
-  return join(prefix, 'bin', program);
+  return join(prefix, 'bin', isHelm(program) ? 'helm' : program);
 }
 
 /** Downloads an official release binary and checks it against the published SHA-256 checksum. */
@@ -64,9 +64,13 @@ export async function fromRelease(
 }
 
 /** The same for Helm, whose release is an archive. */
-export async function helmFromRelease(scratch: string, baseUrl: string): Promise<string> {
+export async function helmFromRelease(
+  program: Helm,
+  scratch: string,
+  baseUrl: string,
+): Promise<string> {
   const platform = `linux-${goArchitecture}`;
-  const url = `${baseUrl}/helm-${helmVersion}-${platform}.tar.gz`;
+  const url = `${baseUrl}/helm-${helmVersions[program]}-${platform}.tar.gz`;
   writeFileSync(join(scratch, 'helm.tar.gz'), await downloadVerified(url, `${url}.sha256sum`));
   await must(['tar', '-xzf', 'helm.tar.gz', `${platform}/helm`], { cwd: scratch });
   return join(scratch, platform, 'helm');

@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { helmVersion, kubernetesVersion } from '../kubernetes/binaries.ts';
+import { helmVersions, kubernetesVersion } from '../kubernetes/binaries.ts';
 import { fromPath, fromRelease, goArchitecture, helmFromRelease } from '../kubernetes/sources.ts';
 import { must } from '../lab/harness/shell.ts';
 
@@ -52,14 +52,15 @@ test('a truncated or missing release binary is an error and leaves no file', asy
 test('Helm is unpacked from its release archive', async (t) => {
   const [cwd, platform] = [scratch(t), `linux-${goArchitecture}`];
   mkdirSync(join(cwd, platform));
-  writeFileSync(join(cwd, platform, 'helm'), script(helmVersion), { mode: 0o755 });
+  writeFileSync(join(cwd, platform, 'helm'), script(helmVersions.helm3), { mode: 0o755 });
   await must(['tar', '-czf', 'archive', platform], { cwd });
   const archive = readFileSync(join(cwd, 'archive'));
-  const name = `/helm-${helmVersion}-${platform}.tar.gz`;
+  const name = `/helm-${helmVersions.helm3}-${platform}.tar.gz`;
   const sum = `${createHash('sha256').update(archive).digest('hex')}  ${name}`;
   const url = await mirror(t, { [name]: archive, [`${name}.sha256sum`]: sum });
-  const path = await helmFromRelease(scratch(t), url);
-  assert.equal(await fromPath('helm', dirname(path)), path);
+  const path = await helmFromRelease('helm3', scratch(t), url);
+  assert.equal(await fromPath('helm3', dirname(path)), path);
+  assert.equal(await fromPath('helm', dirname(path)), null);
 });
 
 test('only the pinned Kubernetes version is taken from PATH', async (t) => {

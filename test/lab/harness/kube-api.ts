@@ -1,6 +1,6 @@
 /**
- * A real kube-apiserver and etcd as plain processes on one lab host, without nodes or controllers.
- * They end with the lab.
+ * A real kube-apiserver and etcd as plain processes on one lab host, without nodes, and by default
+ * without controllers. They end with the lab.
  */
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -22,16 +22,19 @@ export class KubeApi {
   readonly kubeconfig: string;
   readonly #token = randomUUID();
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 8 });
+  readonly #flags: readonly string[];
   #server: Child | null = null;
 
-  private constructor(host: Host, port: number) {
+  private constructor(host: Host, port: number, flags: readonly string[]) {
+    this.#flags = flags;
     this.host = host;
     this.port = port;
     this.kubeconfig = this.#path('admin.conf');
   }
 
-  static async start(host: Host, port = 6443): Promise<KubeApi> {
-    const api = new KubeApi(host, port);
+  /** @param flags further flags of kube-apiserver */
+  static async start(host: Host, port = 6443, flags: readonly string[] = []): Promise<KubeApi> {
+    const api = new KubeApi(host, port, flags);
     api.#writeFiles();
     host.spawn([binary('etcd'), `--data-dir=${api.#path('etcd')}`, '--unsafe-no-fsync'], {
       log: 'etcd',
@@ -61,6 +64,7 @@ export class KubeApi {
       `--service-account-key-file=${this.#path('sa.key')}`,
       `--service-account-signing-key-file=${this.#path('sa.key')}`,
       '--service-cluster-ip-range=10.96.0.0/16,fd96::/112',
+      ...this.#flags,
     ];
     this.#server = this.host.spawn(argv, { log: 'kube-apiserver' });
     const isReady = async (): Promise<boolean> => {
@@ -75,6 +79,17 @@ export class KubeApi {
       saw,
     });
     if (!this.server.alive) throw new Error(`the API server has exited:\n${saw()}`);
+  }
+
+  /** Runs kube-controller-manager with only these controllers, such as `daemonset`. */
+  startControllers(...names: readonly string[]): void {
+    const flags = [`--controllers=${names.join()}`, '--leader-elect=false', '--secure-port=0'];
+    this.host.spawn(
+      [binary('kube-controller-manager'), `--kubeconfig=${this.kubeconfig}`, ...flags],
+      {
+        log: 'kube-controller-manager',
+      },
+    );
   }
 
   async killServer(): Promise<void> {

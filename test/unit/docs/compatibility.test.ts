@@ -4,14 +4,18 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { version } from '../../../src/config/version.ts';
-import { helmVersion, kubernetesVersion, olderKubernetes } from '../../kubernetes/binaries.ts';
+import { helmVersions, kubernetesVersion, olderKubernetes } from '../../kubernetes/binaries.ts';
 import { releases } from '../../lab/harness/released-build.ts';
 
 test('the compatibility page lists each state format and the tested versions', () => {
   const path = new URL('../../../docs/reference/compatibility.md', import.meta.url);
   const page = readFileSync(path, 'utf8');
   const rows = releases.map((it) => `${it.version} | \`${it.commit}\` | ${it.format}`);
-  const tested = [kubernetesVersion, ...Object.values(olderKubernetes), helmVersion];
+  const tested = [
+    kubernetesVersion,
+    ...Object.values(olderKubernetes),
+    ...Object.values(helmVersions),
+  ];
   for (const row of [...rows, ...tested]) {
     assert.ok(page.includes(`| ${row} |`), row);
   }
