@@ -20,6 +20,8 @@ export interface OldCheck {
   readonly type: 'tcp' | 'http' | 'https' | 'none';
   readonly path: string | null;
   readonly status: number | null;
+  /** The Host header of an HTTP or HTTPS check, if the old tool was given one. */
+  readonly host?: string;
   readonly intervalMs: number;
   readonly rise: number;
   readonly fall: number;
@@ -179,7 +181,7 @@ export const noCheck: OldCheck = {
 
 /** Whether two checks send the same probe and expect the same response. */
 function isSameProbe(left: OldCheck, right: OldCheck): boolean {
-  const keys = ['type', 'path', 'status', 'port', 'proxyProtocol'] as const;
+  const keys = ['type', 'path', 'host', 'status', 'port', 'proxyProtocol'] as const;
   return keys.every((key) => left[key] === right[key]);
 }
 

@@ -89,7 +89,7 @@ function backendsOf(old: OldFrontend, vip: string, remarks: Remark[]): readonly 
 }
 
 function checkOf({ check }: OldFrontend): HealthCheckSpec {
-  const { type, intervalMs, rise, fall, port, proxyProtocol } = check;
+  const { type, intervalMs, rise, fall, host, port, proxyProtocol } = check;
   const isProxyDefault = proxyProtocol === undefined || proxyProtocol === (port === undefined);
   return {
     ...defaultHealthCheck,
@@ -101,6 +101,7 @@ function checkOf({ check }: OldFrontend): HealthCheckSpec {
     fall,
     path: check.path ?? defaultHealthCheck.path,
     expectStatus: check.status ?? defaultHealthCheck.expectStatus,
+    ...(host !== undefined && { host }),
     ...(port !== undefined && { port }),
     ...(!isProxyDefault && { proxyProtocol }),
   };

@@ -1,4 +1,5 @@
 /** Translates the health check of an HAProxy backend and of each of its servers. */
+import { hostHeaderPattern } from '../base/host-name.ts';
 import {
   checkDuration,
   type Findings,
@@ -16,7 +17,7 @@ export type Options = ReadonlyMap<string, string>;
 /** The settings of a health check that come from the backend section, and not from a server. */
 export interface Probe {
   /** Null for a TCP check. */
-  readonly http: { readonly path: string; readonly status: number | null } | null;
+  readonly http: Pick<OldCheck, 'path' | 'status' | 'host'> | null;
   /** The options of an explicit `connect` rule. */
   readonly connect: Options | null;
   readonly timeoutMs: number | null;
@@ -82,18 +83,17 @@ function requestOf(
   findings: Findings,
 ): Probe['http'] {
   const given = option.words.slice(2);
-  const [verb, uri, ...version] = given.length === 1 ? ['OPTIONS', ...given] : given;
+  const [verb, uri, ...afterUri] = given.length === 1 ? ['OPTIONS', ...given] : given;
   const send = rules.get('send');
-  const sent = new Map(send ? optionsOf(withoutHeaders(send), 2, sendOptions, findings) : []);
+  const { words, headers } = splitHeaders(send?.words ?? []);
+  const sent = new Map(send ? optionsOf({ ...send, words }, 2, sendOptions, findings) : []);
   const place = send ?? option;
   const method = (sent.get('meth') ?? verb ?? 'OPTIONS').toUpperCase();
   const path = sent.get('uri') ?? uri ?? '/';
   if (!isCheckPath(path) || !['GET', 'HEAD', 'OPTIONS'].includes(method)) {
     findings.reject(place, 'the method or URI of the health check is not supported');
   }
-  if (send?.words.includes('hdr') || !/^(?:HTTP\/1\.[01])?$/.test(version.join(' '))) {
-    findings.block(place, 'health check', 'is sent without these headers');
-  }
+  const host = hostIn([...optionHeaders(afterUri), ...headers], place, findings);
   if (method !== 'GET') findings.note(place, 'health check', `uses GET instead of ${method}`);
   const expect = rules.get('expect');
   const expected = expect?.words.slice(2).join(' ') ?? '';
@@ -106,13 +106,42 @@ function requestOf(
     if (expect) findings.reject(expect, 'a health check can expect only one status code');
     else findings.note(place, 'health check', 'expects status 200 instead of any 2xx or 3xx');
   }
-  return { path, status };
+  return { path, status, ...(host !== undefined && { host }) };
 }
 
-/** Removes each `hdr NAME VALUE`. */
-function withoutHeaders(line: Line): Line {
-  const isHeader = (at: number): boolean => [0, 1, 2].some((n) => line.words[at - n] === 'hdr');
-  return { ...line, words: line.words.filter((_, at) => !isHeader(at)) };
+/** Takes each `hdr NAME VALUE` out of an `http-check send` rule, as `NAME: VALUE`. */
+function splitHeaders(rule: readonly string[]): Record<'words' | 'headers', readonly string[]> {
+  const words: string[] = [];
+  const headers: string[] = [];
+  for (let at = 0; at < rule.length; at++) {
+    const word = rule[at] ?? '';
+    if (word === 'hdr') headers.push(`${rule[++at] ?? ''}: ${rule[++at] ?? ''}`);
+    else words.push(word);
+  }
+  return { words, headers };
+}
+
+/**
+ * The headers in the words that follow the URI in `option httpchk`. The old syntax appends them to
+ * the version, as in `HTTP/1.1\r\nHost:\ shop.example`. Newer releases of HAProxy take the host as
+ * one more word. A body, or a version that is not HTTP/1, is returned as if it were a header, so
+ * that it blocks the migration too.
+ */
+function optionHeaders([version = '', ...hosts]: readonly string[]): readonly string[] {
+  const lines = version.replace(/^HTTP\/1\.[01]/, '').split(/\r?\n/);
+  return [...lines.filter((line) => line !== ''), ...hosts.map((host) => `Host: ${host}`)];
+}
+
+/** The value of the Host header, which is the only header that Holdfast's check can be given. */
+function hostIn(headers: readonly string[], place: Place, findings: Findings): string | undefined {
+  const hosts = headers.filter((line) => /^host:/i.test(line));
+  const value = hosts.length === 1 ? hosts[0]?.slice('host:'.length).trim() : undefined;
+  const host = hostHeaderPattern.test(value ?? '') ? value : undefined;
+  if (headers.length > (host === undefined ? 0 : 1)) {
+    const lost = host === undefined ? 'these headers' : 'the headers other than Host';
+    findings.block(place, 'health check', `is sent without ${lost}`);
+  }
+  return host;
 }
 
 interface CheckedServer extends Place {
@@ -131,6 +160,8 @@ export function checkOf(server: CheckedServer, probe: Probe, findings: Findings)
   const inherits = connect === null || connect.has('default');
   const isTls = connect?.has('ssl') || (inherits && options.has('check-ssl'));
   if (isTls && http === null) findings.note(server, 'check-ssl', noHandshake);
+  if (isTls && http?.host !== undefined && !options.has('check-sni'))
+    findings.note(server, 'health check', 'also sends the name in its Host header as SNI');
   const portText = connect?.get('port') ?? options.get('port');
   const port = portText === undefined ? null : valid('port', portNumber(portText));
   const sendsProxy = options.has('send-proxy') || options.has('send-proxy-v2');
@@ -144,6 +175,7 @@ export function checkOf(server: CheckedServer, probe: Probe, findings: Findings)
     type: http === null ? 'tcp' : webType,
     path: http?.path ?? null,
     status: http?.status ?? null,
+    ...(http?.host !== undefined && { host: http.host }),
     intervalMs: valid('inter', milliseconds(options.get('inter') ?? '2s')),
     rise: valid('rise', wholeNumber(options.get('rise') ?? '2', 1, 100)),
     fall: valid('fall', wholeNumber(options.get('fall') ?? '3', 1, 100)),

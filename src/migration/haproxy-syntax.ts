@@ -95,7 +95,12 @@ export function startingWith(lines: readonly Line[], ...start: readonly string[]
   return lines.filter(({ words }) => start.every((word, at) => words[at] === word));
 }
 
-/** `\` escapes the next character. Variables are expanded only in double quotes. */
+const lineBreaks: Readonly<Record<string, string>> = { r: '\r', n: '\n' };
+
+/**
+ * `\` escapes the next character, except that `\r` and `\n` are line breaks. Variables are expanded
+ * only in double quotes.
+ */
 function wordsOf(
   line: string,
   place: Place,
@@ -111,7 +116,8 @@ function wordsOf(
       word = (word ?? '') + valueIn(variable, place, variables);
       at += variable.length - 1;
     } else if (letter === '\\' && quote !== "'" && at + 1 < line.length) {
-      word = (word ?? '') + line.charAt(++at);
+      const escaped = line.charAt(++at);
+      word = (word ?? '') + (lineBreaks[escaped] ?? escaped);
     } else if (quote !== '') {
       if (letter === quote) quote = '';
       else word = (word ?? '') + letter;

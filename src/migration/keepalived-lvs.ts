@@ -2,6 +2,7 @@
  * Translates keepalived's `virtual_server` blocks. Virtual servers stop working when keepalived
  * stops, so whatever cannot be translated blocks the migration.
  */
+import { hostHeaderPattern } from '../base/host-name.ts';
 import { canonicalIp } from '../base/ip.ts';
 import {
   checkDuration,
@@ -23,10 +24,12 @@ const timing = 'delay_loop connect_timeout retry nb_get_retry delay_before_retry
 const known = {
   service: keywords(`${timing} lb_algo lvs_sched lb_kind lvs_method protocol persistence_timeout
     real_server sorry_server sorry_server_inhibit inhibit_on_failure omega ha_suspend ip_family
-    snmp_name nat_mask net_mask sh-fallback mh-fallback`),
-  server: keywords(`${timing} weight inhibit_on_failure snmp_name TCP_CHECK HTTP_GET SSL_GET`),
-  check: keywords(`${timing} connect_port url http_protocol fast_recovery log_all_failures`),
-  url: keywords('path status_code'),
+    snmp_name nat_mask net_mask sh-fallback mh-fallback virtualhost`),
+  server: keywords(`${timing} weight inhibit_on_failure snmp_name TCP_CHECK HTTP_GET SSL_GET
+    virtualhost`),
+  check: keywords(`${timing} connect_port url http_protocol fast_recovery log_all_failures
+    virtualhost`),
+  url: keywords('path status_code virtualhost'),
 } as const;
 
 export interface VirtualServer {
@@ -154,5 +157,14 @@ function checkOf(service: Statement, real: Statement, own: number, findings: Fin
   const status = wholeNumber(codes?.words.slice(1).join(' '), 100, 599);
   if (codes === undefined) findings.note(url, 'url', 'expects status 200 instead of any 2xx');
   else if (status === null) findings.block(codes, 'status_code', 'only status 200 is expected');
-  return { ...tcp, type: kind === 'SSL_GET' ? 'https' : 'http', path, status };
+  const web: OldCheck = { ...tcp, type: kind === 'SSL_GET' ? 'https' : 'http', path, status };
+  const [named] = [url, checker, real, service].flatMap((it) => find(it, 'virtualhost') ?? []);
+  if (named === undefined) return web;
+  const host = named.words[1] ?? '';
+  if (!hostHeaderPattern.test(host)) {
+    findings.block(named, 'virtualhost', 'the health check is sent without this Host header');
+    return web;
+  }
+  if (kind === 'SSL_GET') findings.note(named, 'virtualhost', 'is also sent as SNI');
+  return { ...web, host };
 }

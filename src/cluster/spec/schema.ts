@@ -1,7 +1,7 @@
 /** The schema of the spec document (`apply -f`). Checks between fields are in contradictions.ts. */
 
 import * as z from 'zod';
-import { isHostName } from '../../base/host-name.ts';
+import { hostHeaderPattern, isHostName } from '../../base/host-name.ts';
 import { formatInterfaceSelector, parseInterfaceSelector } from '../../base/interface-selector.ts';
 import { addressWithin, canonicalIp } from '../../base/ip.ts';
 import { formatSubnet, parseSubnet } from '../../base/subnet.ts';
@@ -112,7 +112,7 @@ const healthCheckSchema = z.strictObject({
   proxyProtocol: z.boolean().optional(),
   host: z
     .string()
-    .regex(/^[a-zA-Z0-9][\w.-]{0,252}(:\d{1,5})?$/, {
+    .regex(hostHeaderPattern, {
       error: (issue) => `must be a host name with an optional port (is ${show(issue.input)})`,
     })
     .optional(),
