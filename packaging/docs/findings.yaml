@@ -179,6 +179,12 @@ other-load-balancer: >-
   Yes. This is the normal state during a [migration](../guides/metallb.md).
 spread-not-applied: >-
   Yes. The Service is served, but by its holder alone.
+service-ports-closed: >-
+  Only if no client needs the ports that the finding names. The Service's first 1,024 ports work.
+node-ambiguous: >-
+  Yes, unless `status` also reports [`service-no-holder`](#service-no-holder). Once exactly one of the Nodes is ready, Holdfast uses that one.
+kube-proxy-pod-range: >-
+  Only if the verdict is HEALTHY. Otherwise, kube-proxy sends some clients of a `Local` Service to pods on other nodes, and those connections time out.
 service-pending: >-
   Yes, unless someone is waiting for the new Service. It has never had an address, so no client has lost one. See
   [`EXTERNAL-IP` stays pending](../guides/troubleshooting.md#external-ip-stays-pending).

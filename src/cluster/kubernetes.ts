@@ -97,6 +97,11 @@ export interface ControllerReport {
   readonly heldDrains?: readonly string[];
   /** The first few. Absent if there are none, or if the leader runs 0.12.0 or earlier. */
   readonly ambiguousMembers?: readonly AmbiguousMember[];
+  /**
+   * The first few Services that have grown past the limit on ports, each with the ports that its
+   * VIP drops. Absent if there are none, or if the leader runs 0.12.0 or earlier.
+   */
+  readonly closedPorts?: readonly { readonly service: string; readonly ports: string }[];
 }
 
 export interface ConnectedStatus extends Discovery {

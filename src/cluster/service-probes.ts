@@ -102,6 +102,8 @@ export interface ServiceDescription {
   readonly isManaged: boolean;
   readonly problem: ServiceProblem | null;
   readonly hasSourceRanges: boolean;
+  /** Names its ports beyond the limit of an address. */
+  readonly excessPorts?: string;
   /** The address types, such as `IPv4`, of its ready endpoints. */
   readonly readyTypes: readonly string[];
   /** The nodes of its ready endpoints. */

@@ -24,6 +24,7 @@ import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../fa
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
 import { wireHostSettings } from './host-settings.ts';
+import { wirePodRange } from './pod-range.ts';
 import { pollSavedTables } from './rule-check.ts';
 
 /**
@@ -41,6 +42,7 @@ export function wireSources(c: Components): FactSources {
   const { clock, log, paths } = c.deps;
   const rollback = rollbackAlarms(paths.dataDir, c.node);
   const settings = wireHostSettings(c);
+  const podRange = wirePodRange(c);
   const bareVips = c.deps.config.role === 'voter' ? new BareVips(hasListener) : null;
   return {
     clock,
@@ -111,6 +113,7 @@ export function wireSources(c: Components): FactSources {
         places: () => c.member.serviceVips.places(),
         hasForeignProgram,
       }),
+      ...podRange.alarms(),
       ...c.gateways.alarms(),
       ...hostSettingFaults(c.node.view(), settings),
       ...diskAlarms(c.node.diskProblem()),

@@ -1,5 +1,6 @@
 /** The findings about Services, their pools and the connection to Kubernetes. */
 import { anywhere, type Definitions, readLog, unlessRolledBack } from './definition.ts';
+import { tooManyPortsRemedy } from './service-texts.ts';
 
 const checkService = anywhere('run `holdfast service check`');
 const checkNode = anywhere('check the kubelet, kube-proxy and CNI of that node');
@@ -88,6 +89,36 @@ export const serviceCodes = {
     sharedBy: 'leader',
     meaning: 'A Service has the annotation `holdfast/spread`, but cannot be spread.',
     remedy: anywhere('see `kubectl describe service`'),
+  },
+  'service-ports-closed': {
+    severity: 'degraded',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning:
+      'A Service has grown past 1,024 ports, and its VIP drops those at the end of its list.',
+    remedy: anywhere(tooManyPortsRemedy),
+  },
+  'node-ambiguous': {
+    severity: 'advice',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: 'A member matches several Nodes, as after its host has registered under a new name.',
+    remedy: anywhere(
+      'see in `kubectl get nodes` which one is stale, and remove it with `kubectl delete node`',
+    ),
+  },
+  'kube-proxy-pod-range': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning:
+      "kube-proxy takes a network's clients for pods. It is `advice` unless a `Local` Service " +
+      'has pods on other nodes than its holder.',
+    remedy: anywhere(
+      "in kube-proxy's configuration, narrow clusterCIDR to the pods' addresses, or set " +
+        'detectLocalMode to InterfaceNamePrefix and detectLocal.interfaceNamePrefix to the ' +
+        "prefix of the pods' interfaces (cali for Calico); then restart kube-proxy",
+    ),
   },
   'service-pending': {
     severity: 'advice',

@@ -191,6 +191,11 @@ export class DeadNodes implements AvoidanceOperations {
     this.#schedule();
   }
 
+  /** This member's copy of the encoded endpoint map; null if it has none. */
+  get endpointMap(): Uint8Array | null {
+    return this.#store.map;
+  }
+
   /** What this leader's controller needs to know about dead nodes. */
   facts(): DeadNodeFacts {
     const suspects = this.#member.suspects.filter((it) => isDown(it) || it.affectsClients);

@@ -13,6 +13,7 @@ import type {
   SharedEndpoints,
   ShareEndpointsReply,
 } from '../../cluster/avoidance.ts';
+import { closedPortsText } from '../../cluster/findings/service-texts.ts';
 import type {
   BgpPasswordRequest,
   ConnectKubernetesRequest,
@@ -142,13 +143,16 @@ export class Kubernetes implements KubernetesOperations {
     | 'spread-not-applied'
     | 'other-load-balancer'
     | 'service-not-adopted'
+    | 'service-ports-closed'
+    | 'node-ambiguous'
   >[] {
     const error = this.#error();
     if (error !== null)
       return [
         { code: 'controller-failing', message: `the Kubernetes controller is failing: ${error}` },
       ];
-    const { problems = [] } = this.#controller?.process.report ?? {};
+    const report = this.#controller?.process.report ?? startingReport;
+    const { problems, closedPorts = [], ambiguousMembers = [] } = report;
     const first = <Code extends string>(code: Code, reason: string): Alarm<Code>[] =>
       problems
         .filter((it) => it.reason === reason)
@@ -163,6 +167,18 @@ export class Kubernetes implements KubernetesOperations {
       ...first('spread-not-applied', 'SpreadNotApplied'),
       ...first('service-not-adopted', 'AddressUnverified'),
       ...this.#otherBalancerAlarms(),
+      ...closedPorts.map(({ service, ports }) => ({
+        code: 'service-ports-closed' as const,
+        subject: service,
+        message: `Service ${service} ${closedPortsText(ports)}`,
+      })),
+      ...ambiguousMembers.map(({ member, nodes }) => ({
+        code: 'node-ambiguous' as const,
+        subject: member,
+        message:
+          `the member ${member} matches the Nodes ${abridged(nodes)}, so its pods may be taken ` +
+          "for another host's",
+      })),
     ];
   }
 

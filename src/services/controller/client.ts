@@ -171,12 +171,18 @@ export class Client implements Api {
     });
     const { statusCode = 0 } = response.setEncoding('utf8');
     if (statusCode >= 200 && statusCode < 300) return response;
-    const message = await readText(response)
-      .then((text) => parse<{ message?: string }>(text).message)
-      .catch(describeError);
+    const message = await readText(response).then(statusMessage).catch(describeError);
     const retryAfter = Number(response.headers['retry-after']);
     throw new ApiError(statusCode, message ?? 'the request failed', retryAfter);
   }
+}
+
+/**
+ * The message of a Kubernetes Status. Not every error is one: an API server answers in plain text
+ * for an unknown API group, and so may a proxy in front of it.
+ */
+function statusMessage(text: string): string | undefined {
+  return text.startsWith('{') ? parse<{ message?: string }>(text).message : undefined;
 }
 
 async function readText(response: IncomingMessage, maxChars?: number): Promise<string> {

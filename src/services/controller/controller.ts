@@ -12,15 +12,10 @@ import type { ControllerReport } from '../../cluster/kubernetes.ts';
 import type { ServiceDescription } from '../../cluster/service-probes.ts';
 import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
-import {
-  accountOf,
-  apiServerName,
-  probeAccount,
-  projectedTokenMark,
-  requestToken,
-} from './account.ts';
+import { accountOf, probeAccount, projectedTokenMark, requestToken } from './account.ts';
 import { AddressProbes, type AddressProbesDeps } from './address-probes.ts';
 import { AnswerWatch, type AnswerWatchDeps } from './answer-watch.ts';
+import { ApiServers, healthPath } from './api-servers.ts';
 import { CiliumWatch } from './cilium-watch.ts';
 import { type Api, ApiError, type Target } from './client.ts';
 import { conditionsOf, isAnnounced } from './conditions.ts';
@@ -34,6 +29,7 @@ import { HeadStart } from './head-start.ts';
 import { HolderEvents } from './holder-events.ts';
 import { InvitationKeeper } from './invitation.ts';
 import { Namespaces } from './namespaces.ts';
+import type { Notices } from './notices.ts';
 import type { Outcome } from './outcome.ts';
 import { type Change, type ControllerConfig, startingReport } from './protocol.ts';
 import { Publisher } from './publisher.ts';
@@ -77,10 +73,12 @@ interface Session {
   observe?: () => Observed;
   /** What the last reconciliation found about each Service's egress. */
   egress?: Reconciled['egress'];
+  notices?: Notices;
 }
 
 export class Controller {
   readonly #deps: ControllerDeps;
+  readonly #servers: ApiServers;
   readonly #deadPods: DeadPods;
   readonly #drainHold: DrainHold;
   readonly #holderEvents: HolderEvents;
@@ -104,6 +102,7 @@ export class Controller {
 
   constructor(deps: ControllerDeps) {
     this.#deps = deps;
+    this.#servers = new ApiServers(deps);
     this.#probes = new AddressProbes(deps, () => this.wake());
     this.#answers = new AnswerWatch(deps, () => this.wake());
     this.#headStart = new HeadStart(deps.clock, () => this.wake());
@@ -148,6 +147,7 @@ export class Controller {
           services: others.length,
         },
       }),
+      ...this.#session?.notices,
       ...(this.#feed?.isUsed && { nodesWithoutMember: this.#feed.nodesWithoutMember }),
       ...(this.#deps.config().connection.marksDeadPods && { deadNodes: this.#deadPods.report() }),
       ...(this.#deps.config().neededIds && { heldDrains: this.#drainHold.held }),
@@ -166,19 +166,22 @@ export class Controller {
   }
 
   async run(): Promise<never> {
-    const { clock, config } = this.#deps;
+    const { clock } = this.#deps;
     const retry = new Backoff({ firstMs: 250, maxMs: 5_000 });
     for (;;) {
       let failure: string | null = null;
       let hasWorked = false;
-      for (const target of targetsOf(config())) {
+      const targets = this.#servers.targets();
+      for (const target of targets) {
         const startedAt = clock.now();
-        const error = await this.#runSession(target).catch((thrown: unknown) => thrown);
+        const session = this.#runSession(target, target === targets.at(-1));
+        const error = await session.catch((thrown: unknown) => thrown);
         // Of the failures on all API servers, report the most useful one. An error that a server
         // has returned explains more than a refused connection does.
         if (failure === null || error instanceof ApiError || isOtherCa(error))
           failure = explain(target, error);
         hasWorked ||= this.#session !== null && clock.now() - startedAt > PROBE_MS;
+        hasWorked ||= error === undefined;
         this.#session = null;
       }
       if (!hasWorked) this.#error = failure;
@@ -188,7 +191,8 @@ export class Controller {
     }
   }
 
-  async #runSession(target: Target): Promise<void> {
+  /** Rejects when the session fails, and resolves if it has only given way to a direct one. */
+  async #runSession(target: Target, isLastResort: boolean): Promise<void> {
     const { clock, config, connect } = this.#deps;
     const api = honoringRetryAfter(connect(target), clock);
     const publisher = new Publisher(api, clock, () => this.wake());
@@ -283,6 +287,7 @@ export class Controller {
         reconciling,
         this.#maintain(session),
         this.#checkServer(session),
+        ...(isLastResort ? [this.#servers.untilDirect(() => session.isOpen)] : []),
       ]);
     } finally {
       session.isOpen = false;
@@ -315,7 +320,8 @@ export class Controller {
         stillWaiting: (uids) => this.#headStart.follow(uids),
         wasRestored: (service) => session.publisher.wasRestored(service),
       };
-      const { changes, outcomes, unprobed, egress } = reconcile(config(), allocations, observed);
+      const reconciled = reconcile(config(), allocations, observed);
+      const { changes, outcomes, unprobed, egress, notices } = reconciled;
       this.#probes.request(
         unprobed,
         outcomes.some(({ problem }) => problem !== null),
@@ -324,6 +330,7 @@ export class Controller {
       for (const change of changes) await commit(change);
       session.publisher.publish(this.#withConditions(outcomes));
       session.egress = egress;
+      session.notices = notices;
       if (config().isDisconnecting && !outcomes.some(({ service }) => isAnnounced(service)))
         this.#deps.onWithdrawn?.();
       session.resources.wake();
@@ -366,7 +373,7 @@ export class Controller {
       await sleep(this.#deps.clock, PROBE_MS);
       // A watch cannot reveal that its API server hangs or has lost etcd, because it just stays
       // silent. So make a read that needs etcd, which fails in both cases.
-      await session.api.call('GET', `${servicesPath}?limit=1`);
+      await session.api.call('GET', healthPath);
       session.publisher.flush();
     }
   }
@@ -391,21 +398,6 @@ export class Controller {
       this.#renewalError = `cannot renew the token: ${describeError(error)}`;
     }
   }
-}
-
-/**
- * Returns the API servers to try, in order. The kubeconfig's URL comes last. It usually points at
- * the VIP, and the servers' own addresses work even while the VIP is down.
- */
-function targetsOf({ servers, connection }: ControllerConfig): Target[] {
-  const urls = servers.map(
-    ({ address, port }) => `https://${address.includes(':') ? `[${address}]` : address}:${port}`,
-  );
-  const { caCertificate } = connection;
-  return [
-    ...[...new Set(urls)].map((server) => ({ server, serverName: apiServerName, caCertificate })),
-    connection,
-  ];
 }
 
 function isOtherCa(error: unknown): boolean {

@@ -24,10 +24,11 @@ export function describeServices(
   return services
     .filter((service) => service.key === name || service.name === name)
     .slice(0, MAX_MATCHES)
-    .map(({ key, isManaged, hasSourceRanges = false }) => ({
+    .map(({ key, isManaged, hasSourceRanges = false, excessPorts }) => ({
       key,
       isManaged,
       hasSourceRanges,
+      ...(excessPorts !== undefined && { excessPorts }),
       problem: problems.find(({ service }) => service === key) ?? null,
       readyNodes: topology.readyNodesOf(key),
       nonMemberNodes: topology.readyNodesOf(key).filter((node) => !topology.runsMember(node)),

@@ -16,6 +16,7 @@ import { type EgressInput, type EgressPlan, withEgress } from './egress.ts';
 import { withExternalPorts, withWarnings } from './external-ips.ts';
 import { findingsOf, nodeFindings } from './findings.ts';
 import { memberNodesOf } from './member-nodes.ts';
+import { type Notices, noticesOf } from './notices.ts';
 import {
   type OtherBalancers,
   type OtherBalancersInput,
@@ -67,6 +68,7 @@ export interface Reconciled extends Pick<Plan, 'unprobed'> {
    */
   readonly outcomes: readonly Outcome[];
   readonly egress: EgressPlan['descriptions'];
+  readonly notices: Notices;
 }
 
 /** What each step of the planning reads. */
@@ -118,6 +120,7 @@ export function reconcile(
     outcomes: withCleanups(withWarnings(outcomes, warnings), services),
     unprobed: plan.unprobed,
     egress: served.descriptions,
+    notices: noticesOf(plan, topology),
   };
 }
 

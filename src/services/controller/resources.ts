@@ -13,7 +13,7 @@ import { isEmpty, type Resources, resourcesOf } from '../../cluster/spec/ownersh
 import type { SecretReference } from '../../cluster/spec/routing.ts';
 import type { ControllerFinding } from '../../cluster/state/controller-findings.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
-import { type Kind, plurals, resourcePath } from '../resources/kinds.ts';
+import { type Kind, plurals, resourceGroup, resourcePath } from '../resources/kinds.ts';
 import type { Plan, ResourceObject } from '../resources/plan.ts';
 import { peerStatus, poolStatus, type ResourceStatus, stamped } from '../resources/status.ts';
 import { type Api, ApiError } from './client.ts';
@@ -113,7 +113,8 @@ export class ResourceSync {
       this.wake();
       return null;
     } catch (error) {
-      const why = describeError(error);
+      const isMissing = error instanceof ApiError && error.status === 404;
+      const why = isMissing ? missingDefinition(kind) : describeError(error);
       this.#listErrors.set(kind, `cannot list ${plurals[kind]}, so they stay as they are: ${why}`);
       return (error instanceof ApiError && recheckMs[error.status]) || RETRY_MS;
     }
@@ -278,6 +279,14 @@ export class ResourceSync {
     });
     this.#written.add(object);
   }
+}
+
+function missingDefinition(kind: Kind): string {
+  return (
+    `the CRD ${plurals[kind]}.${resourceGroup} is missing; install it with ` +
+    '`holdfast manifest crds | kubectl apply --server-side -f -`, ' +
+    `then create your ${kind}s again`
+  );
 }
 
 function summarize({ metadata = {}, spec = {}, status = {} }: Raw): Summary {

@@ -21,6 +21,7 @@ import {
   ownConditions,
   summarizeIngress,
 } from './ingress.ts';
+import { portRanges } from './port-ranges.ts';
 
 const sourceRangesAnnotation = 'service.beta.kubernetes.io/load-balancer-source-ranges';
 /** As in kube-vip, requesting this address requests one from DHCP. */
@@ -156,6 +157,8 @@ export interface Service extends ServiceUse, Ingress, Surroundings {
    */
   readonly localPods: string | null;
   readonly healthCheckPort?: number;
+  /** Names the ports beyond the limit of an address, which `ports` leaves out. */
+  readonly excessPorts?: string;
   /** Overrides the pool's `spread`. */
   readonly spread?: boolean;
   readonly egress?: EgressRequest;
@@ -363,15 +366,19 @@ function trafficOf(
   spec: V1ServiceSpec,
   { key, namespace }: Identity,
   { annotations, errors }: RequestReader,
-): Pick<Service, 'ports' | 'localPods' | 'healthCheckPort' | 'hasSourceRanges' | 'hasAffinity'> {
-  const { ports = [] } = spec;
-  if (ports.length > MAX_PORTS_PER_ADDRESS)
-    errors.push(`an address has at most ${MAX_PORTS_PER_ADDRESS} ports`);
+): Pick<
+  Service,
+  'ports' | 'excessPorts' | 'localPods' | 'healthCheckPort' | 'hasSourceRanges' | 'hasAffinity'
+> {
+  const ports = (spec.ports ?? []).map(({ protocol = 'TCP', port }) => {
+    return { protocol: protocol.toLowerCase(), port };
+  });
+  const excess = ports.slice(MAX_PORTS_PER_ADDRESS);
+  if (excess.length > 0) errors.push(`an address has at most ${MAX_PORTS_PER_ADDRESS} ports`);
   const pods = spec.selector ? `${namespace}/${JSON.stringify(spec.selector)}` : key;
   return {
-    ports: ports
-      .slice(0, MAX_PORTS_PER_ADDRESS)
-      .map(({ protocol = 'TCP', port }) => ({ protocol: protocol.toLowerCase(), port })),
+    ports: ports.slice(0, MAX_PORTS_PER_ADDRESS),
+    ...(excess.length > 0 && { excessPorts: portRanges(excess) }),
     localPods: spec.externalTrafficPolicy === 'Local' ? pods : null,
     ...(spec.healthCheckNodePort && { healthCheckPort: spec.healthCheckNodePort }),
     ...((spec.loadBalancerSourceRanges?.length || annotations[sourceRangesAnnotation]) && {

@@ -7,23 +7,18 @@ import { MAX_PORTS_PER_ADDRESS } from './service.ts';
 
 const MAX_ENTRIES = 256;
 const MAX_CHARS = 253;
-/**
- * The list of ports is cut to one more than is allowed, so that a Service with too many ports is
- * still recognized and reported.
- */
-const MAX_PORTS = MAX_PORTS_PER_ADDRESS + 1;
 
+/** Leaves the ports, so that the excess ones can be named. Each summary cuts that list itself. */
 export function trimService({ metadata = {}, spec = {}, status }: V1Service): void {
   if (metadata.labels) metadata.labels = firstEntries(metadata.labels);
   if (spec.selector) spec.selector = firstEntries(spec.selector);
   if (spec.loadBalancerIP) spec.loadBalancerIP = firstChars(spec.loadBalancerIP);
-  spec.ports?.splice(MAX_PORTS);
   spec.externalIPs?.splice(MAX_ENTRIES);
   status?.loadBalancer?.ingress?.splice(MAX_ENTRIES);
 }
 
 export function trimSlice({ endpoints, ports }: V1EndpointSlice): void {
-  ports?.splice(MAX_PORTS);
+  ports?.splice(MAX_PORTS_PER_ADDRESS + 1);
   for (const { targetRef } of endpoints ?? []) {
     if (targetRef?.name) targetRef.name = firstChars(targetRef.name);
     if (targetRef?.uid) targetRef.uid = firstChars(targetRef.uid);

@@ -3,6 +3,11 @@
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
 import type { Finding } from '../../cluster/findings/finding.ts';
+import {
+  closedPortsText,
+  podRangeSubject,
+  tooManyPortsRemedy,
+} from '../../cluster/findings/service-texts.ts';
 import { gracefulPoolsOf } from '../../cluster/grants/ecmp.ts';
 import {
   type CheckStep,
@@ -156,7 +161,11 @@ function poolStep({ state, description, vips }: Evidence): StepResult {
 }
 
 function addressStep({ key, description, vips }: Evidence): StepResult {
-  const { problem = null, isManaged = true } = description ?? {};
+  const { problem = null, isManaged = true, excessPorts } = description ?? {};
+  if (excessPorts !== undefined && problem?.reason === 'InvalidRequest') {
+    const what = vips.length > 0 ? closedPortsText(excessPorts) : 'has too many ports';
+    return fail(`the Service ${what}`, tooManyPortsRemedy);
+  }
   const isPoolProblem = !isManaged || (problem !== null && problem.reason in poolRemedies);
   if (problem !== null && !isPoolProblem && !holderReasons.includes(problem.reason)) {
     const remedy = addressRemedies[problem.reason] ?? `see \`${kubectl('describe service', key)}\``;
@@ -230,11 +239,27 @@ function arpStep(vip: VipEvidence, { state, findings = [] }: Evidence): StepResu
   );
 }
 
-function proxyStep(
-  { status, holder, results, host }: VipEvidence,
-  { state }: Evidence,
-): StepResult {
+/** The holder's finding that kube-proxy takes this Service's clients for pods, if they suffer. */
+function podRangeFault(
+  { status, holder }: VipEvidence,
+  { state, description, findings = [] }: Evidence,
+): Finding | undefined {
+  if (status.policy !== 'Local' || description?.soleMember === holder) return undefined;
+  return findings.find(
+    ({ code, severity, subject, host }) =>
+      code === 'kube-proxy-pod-range' &&
+      severity !== 'advice' &&
+      subject === podRangeSubject(status) &&
+      host === namesOf(state, [holder]),
+  );
+}
+
+function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
+  const { status, holder, results, host } = vip;
+  const { state } = evidence;
   const name = namesOf(state, [holder]);
+  const podRange = podRangeFault(vip, evidence);
+  if (podRange) return fail(`on ${name}: ${podRange.message}`, podRange.remedy);
   const impaired = state.services?.forwarding?.impaired.find(({ id }) => id === holder);
   const own = synsTo(holder, results);
   if (impaired && isNoNode(state, impaired)) return skipped(`${name} is not a Kubernetes node`);
@@ -264,10 +289,9 @@ function proxyStep(
   );
 }
 
-function endpointsStep(
-  { status, holder, results, host }: VipEvidence,
-  { key, description }: Evidence,
-): StepResult {
+function endpointsStep(vip: VipEvidence, evidence: Evidence): StepResult {
+  const { status, holder, results, host } = vip;
+  const { key, description } = evidence;
   const own = synsTo(holder, results);
   const type = `IPv${ipFamily(status.address)}`;
   if (status.state === 'no-endpoints' || description?.readyTypes.includes(type) === false) {
@@ -288,6 +312,7 @@ function endpointsStep(
       "check the Service's targetPort, and that the pods listen on all addresses",
     );
   }
+  if (podRangeFault(vip, evidence)) return skipped('ready, but kube-proxy misdirects the probes');
   if (dead.length === 0) {
     // Count only the probes from members that got at least one answer. Any other member may itself
     // be cut off, or may not be among the clients that the Service admits.

@@ -279,3 +279,45 @@ test('a second overwrite counts, even if it overtakes the reply to the correctio
   assert.deepEqual(fixture.patched, []);
   assert.ok(!fixture.events.includes('StatusConflict'));
 });
+
+/** A controller that knows no API server's address until its first session has begun. */
+async function throughBalancer(fault: Fixture['fault']): Promise<Fixture> {
+  let servers: ControllerConfig['servers'] = [];
+  const fixture = new Fixture({ config: () => ({ ...config, servers }) });
+  fixture.fault = fault;
+  await fixture.run(2);
+  assert.equal(fixture.controller.report().server, 'https://vip');
+  servers = ['first', 'second'].map((address) => ({ address, port: 1 }));
+  return fixture;
+}
+
+const lists = /services\?.*continue=$/;
+
+test('a session through a load balancer gives way to an API server that answers', async () => {
+  const fixture = await throughBalancer((url) => (url.includes('first') ? new Error() : undefined));
+  for (let second = 0; second < 60; second++) {
+    await fixture.run(1);
+    assert.equal(fixture.controller.report().error, null);
+  }
+  assert.equal(fixture.controller.report().server, 'https://second:1');
+  assert.equal(fixture.timesOf(lists).length, 2);
+});
+
+test("the load balancer is kept while the servers' addresses are unreachable", async () => {
+  const fixture = await throughBalancer((url) => (url.includes('vip') ? undefined : new Error()));
+  await fixture.run(600);
+  assert.equal(fixture.timesOf(lists).length, 1);
+  fixture.fault = () => undefined;
+  await fixture.run(310);
+  assert.equal(fixture.controller.report().server, 'https://first:1');
+});
+
+test('servers that pass the check but fail each session are tried with backoff', async () => {
+  const fixture = await throughBalancer((url) =>
+    !url.includes('vip') && url.includes('/nodes') ? new Error() : undefined,
+  );
+  await fixture.run(600);
+  assert.equal(fixture.controller.report().server, 'https://vip');
+  // After 5, 10, 20, 40, 80 and 160 s, both servers and then the load balancer are listed.
+  assert.equal(fixture.timesOf(lists).length, 1 + 6 * 3);
+});

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Service } from '@kubernetes/client-node';
 import { ClusterApi } from '../../../src/migration/cli/kubernetes/api.ts';
+import { serviceSummary } from '../../../src/services/avoidance/summaries.ts';
 import { TooLargeError } from '../../../src/services/controller/client.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
 import { trimService } from '../../../src/services/controller/trim.ts';
@@ -48,4 +49,7 @@ test('the summary of a huge Service is small, and still reports its ports', () =
   const summary = summarizeService(service, { loadBalancerClass: '', isDefault: true });
   assert.ok(JSON.stringify(summary).length < 64 * 1024);
   assert.equal(summary?.invalid, 'an address has at most 1024 ports');
+  assert.equal(summary?.excessPorts, '1024-19999/tcp');
+  service.spec = { ...service.spec, clusterIPs: ['10.96.0.9'] };
+  assert.equal(serviceSummary(service)?.ports.length, 1_024);
 });

@@ -1,0 +1,92 @@
+/** When kube-proxy's pod range is reported, and when it changes the verdict. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Allocation } from '../../../src/cluster/state/services.ts';
+import { parseProxySettings } from '../../../src/services/avoidance/proxy-settings.ts';
+import { PodRange } from '../../../src/services/holder/pod-range.ts';
+import type { Link } from '../../../src/vip/ports.ts';
+import { ManualClock } from '../lb/manual-clock.ts';
+
+function link(name: string, ...cidrs: string[]): Link {
+  const addresses = cidrs.map((it) => it.split('/'));
+  const parsed = addresses.map(([address, length]) => ({ address, prefixLength: Number(length) }));
+  return { name, addresses: parsed } as unknown as Link;
+}
+
+const links = [
+  link('eth0', '192.168.1.11/24', 'fd00::11/64'),
+  link('eth1', '10.1.0.11/8'),
+  link('vlan'),
+  link('cni0', '10.244.1.1/24'),
+];
+const interfaces: Readonly<Record<string, string>> = {
+  '192.168.1.200': 'eth0',
+  'fd00::200': 'eth0',
+  '10.1.0.200': 'eth1',
+  '172.16.0.200': 'vlan',
+};
+
+/** The alarms of n1, which holds these VIPs, and how often it has read kube-proxy's settings. */
+async function check(config: object, addresses: string[], localMembers: string[] | null) {
+  const clock = new ManualClock();
+  const text = JSON.stringify({ 'kubeproxy.config.k8s.io': { mode: '', ...config } });
+  let reads = 0;
+  const podRange = new PodRange({
+    clock,
+    selfId: 'n1',
+    ownAddress: () => '192.168.1.11',
+    held: () => addresses.map((address) => ({ address, pool: 'p', localMembers }) as Allocation),
+    places: () => ({
+      links,
+      otherLinks: () => [],
+      place: (address) => {
+        const name = interfaces[address];
+        return { interface: name ?? 'lo', problem: null, ...(!name && { isRouted: true }) };
+      },
+    }),
+    readSettings: async () => {
+      reads++;
+      return parseProxySettings(text, '');
+    },
+    endpointMap: () => null,
+  });
+  podRange.alarms();
+  await clock.advance(1_000);
+  const lines = podRange.alarms().map((it) => `${it.severity ?? 'degraded'} ${it.message}`);
+  return { text: lines.join('\n'), reads };
+}
+
+const wide = { clusterCIDR: '192.168.0.0/16' };
+const both = ['n1', 'n2'];
+
+test('only a Local Service with pods elsewhere changes the verdict', async () => {
+  const vips = ['192.168.1.200'];
+  assert.match((await check(wide, vips, both)).text, /^degraded .* 192.168.1.0\/24 on eth0/);
+  assert.match((await check(wide, vips, ['n1'])).text, /^advice /);
+  assert.match((await check(wide, vips, null)).text, /^advice /);
+});
+
+test("only the VIPs on the range's network are named", async () => {
+  const all = Object.keys(interfaces).reverse();
+  for (const [clusterCIDR, vip] of [
+    ['192.168.0.0/16', '192.168.1.200'],
+    ['10.244.0.0/16,fd00::/48', 'fd00::200'],
+    ['172.16.0.0/12', '172.16.0.200'],
+  ]) {
+    assert.match((await check({ clusterCIDR }, all, both)).text, new RegExp(`^.*VIP ${vip}$`));
+  }
+  assert.match((await check(wide, ['203.0.113.1'], both)).text, /^degraded .*on eth0/);
+});
+
+test('a range that misdirects no client is not reported', async () => {
+  for (const config of [
+    // It lies within eth1's subnet, but has only pods.
+    { clusterCIDR: '10.244.0.0/16' },
+    { ...wide, mode: 'ipvs' },
+    { ...wide, detectLocalMode: 'InterfaceNamePrefix' },
+    {},
+  ]) {
+    assert.deepEqual(await check(config, Object.keys(interfaces), both), { text: '', reads: 1 });
+  }
+  assert.deepEqual(await check(wide, [], both), { text: '', reads: 0 });
+});
