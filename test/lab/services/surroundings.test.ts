@@ -186,7 +186,7 @@ test('the CRDs have been deleted', async () => {
     spec: { ipFamilyPolicy: 'SingleStack' },
     annotations: { 'holdfast/pool': 'own' },
   });
-  await until(() => cluster.get('10.77.0.230'), { what: 'a reply' });
+  await until(async () => (await cluster.get('10.77.0.230')) !== null, { what: 'a reply' });
 
   const crds = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions';
   await api.call('DELETE', `${crds}/addresspools.holdfast.io`);
@@ -210,11 +210,13 @@ test('the controller leaves the kubernetes Service for an API server', async () 
   await n1.must(['kubernetes', 'disconnect', '--yes']);
   await n1.must(['kubernetes', 'connect', '--no-discovery', '--kubeconfig', kubeconfig]);
   let seen: unknown;
+  const errors = new Set<string | null>();
   const isDirect = async (): Promise<boolean> => {
     const { controller } = (await n1.json(['kubernetes', 'status'])) as ConnectedStatus;
     seen = controller;
-    assert.equal(controller.error, null);
+    errors.add(controller.error);
     return controller.server === direct;
   };
   await until(isDirect, { everyMs: 500, what: direct, saw: () => JSON.stringify(seen) });
+  assert.deepEqual([...errors], [null]);
 });
