@@ -39,6 +39,8 @@ export interface Candidate {
   readonly isSourceHash?: boolean;
   /** For `relay`: the addresses of the backends that are neither drained nor known to be broken. */
   readonly mayServe?: readonly string[];
+  /** For `relay`: the interval of the frontend's health check. */
+  readonly checkIntervalMs?: Millis;
 }
 
 export interface SelfTestsDeps {
@@ -75,6 +77,8 @@ const SUCCESSES = 3;
  * own host does.
  */
 const DECLINE_GRACE_MS: Millis = 10_000;
+/** Added to a health check's interval, for the probe itself and for the update of the rules. */
+const CHECK_MARGIN_MS: Millis = 500;
 const FIRST_HOLD_MS: Millis = 10_000;
 const MAX_HOLD_MS: Millis = 600_000;
 /** Each loss of trust within this time doubles the hold time. Older losses are forgotten. */
@@ -415,15 +419,22 @@ export class SelfTests {
     const record = this.#records.get(name);
     if (record === undefined) return false;
     const now = this.#deps.clock.now();
-    // While all other members decline, the backend on this host takes the clients, so waiting does
-    // no harm. But if this host's backend cannot serve either, clients are being refused, and the
-    // declines must count at once.
-    const canWait = (): boolean =>
-      this.#byName.get(name)?.mayServe?.some((address) => !this.#isRemote(address)) !== false;
-    const isTolerated = haveDeclined && record.trusted === true && canWait();
-    const since = isTolerated ? (record.declinedSince ?? now) : null;
+    const since = haveDeclined && record.trusted === true ? (record.declinedSince ?? now) : null;
     record.declinedSince = since;
-    return since !== null && now - since < DECLINE_GRACE_MS;
+    return since !== null && now - since < this.#declineGraceMs(name);
+  }
+
+  /**
+   * While all other members decline, the backend on this host takes the clients, so waiting does no
+   * harm. If this host's backend cannot serve either, clients are being refused. The wait is then
+   * only for the next health check of a member, because after an outage of all backends, this host
+   * may see a backend return up to one interval before the backend's own host does.
+   */
+  #declineGraceMs(name: string): Millis {
+    const { mayServe, checkIntervalMs = 0 } = this.#byName.get(name) ?? {};
+    const isServedHere = mayServe?.some((address) => !this.#isRemote(address)) !== false;
+    if (isServedHere) return DECLINE_GRACE_MS;
+    return Math.min(DECLINE_GRACE_MS, checkIntervalMs + CHECK_MARGIN_MS);
   }
 
   #succeeded(record: TrustRecord, targets: readonly Target[]): void {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { suite, test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
-import { SelfTests } from '../../../src/lb/kernel/self-tests.ts';
+import { type Candidate, SelfTests } from '../../../src/lb/kernel/self-tests.ts';
 import type { Path, SelfTest } from '../../../src/lb/ports.ts';
 import { ManualClock } from './manual-clock.ts';
 
@@ -329,30 +329,59 @@ test('the relay is trusted while one member accepts, and only that member is nam
   assert.deepEqual(selfTests.trust('api'), { works: false, reason: 'declined' });
 });
 
-test('the relay is given up at once if all members decline and this host cannot serve', async () => {
+/** Self-tests of a trusted relay, whose only other member has just begun to decline. */
+async function declining(candidate: Pick<Candidate, 'mayServe' | 'checkIntervalMs'>) {
+  const clock = new ManualClock();
+  const member = { declines: false };
+  const selfTests = new SelfTests({
+    clock,
+    log: silentLogger,
+    selfTest: {
+      isRemote: (address) => address !== HERE.address,
+      run: async () => (member.declines ? { declined: 'declined' } : null),
+      close: () => undefined,
+    },
+    success: (names) => names,
+    connects: async () => true,
+    onChange: () => undefined,
+  });
+  selfTests.consider([
+    { ...API, path: { kind: 'relay', port: 6443 }, backends: [N2], ...candidate },
+  ]);
+  await clock.advance(1);
+  assert.equal(selfTests.trust('api').works, true);
+  member.declines = true;
+  selfTests.check();
+  return { clock, member, isTrusted: () => selfTests.trust('api').works };
+}
+
+test('the relay is given up sooner if all members decline and this host cannot serve', async () => {
   for (const mayServe of [[N2.address], [HERE.address, N2.address]]) {
-    const clock = new ManualClock();
-    let declines = false;
-    const selfTests = new SelfTests({
-      clock,
-      log: silentLogger,
-      selfTest: {
-        isRemote: (address) => address !== HERE.address,
-        run: async () => (declines ? { declined: 'declined' } : null),
-        close: () => undefined,
-      },
-      success: (names) => names,
-      connects: async () => true,
-      onChange: () => undefined,
-    });
-    selfTests.consider([{ ...API, path: { kind: 'relay', port: 6443 }, backends: [N2], mayServe }]);
-    await clock.advance(1);
-    assert.equal(selfTests.trust('api').works, true);
-    declines = true;
-    selfTests.check();
-    await clock.advance(1_000);
-    assert.equal(selfTests.trust('api').works, mayServe.includes(HERE.address));
+    const { clock, isTrusted } = await declining({ mayServe, checkIntervalMs: 1_000 });
+    await clock.advance(2_500);
+    assert.equal(isTrusted(), mayServe.includes(HERE.address));
   }
+});
+
+test('a member has one check interval to see that its backend is back', async () => {
+  const { clock, member, isTrusted } = await declining({
+    mayServe: [N2.address],
+    checkIntervalMs: 5_000,
+  });
+  await clock.advance(5_300);
+  assert.equal(isTrusted(), true);
+  member.declines = false;
+  await clock.advance(5_000);
+  assert.equal(isTrusted(), true);
+});
+
+test('a slow health check does not keep clients on a relay that all members decline', async () => {
+  const { clock, isTrusted } = await declining({
+    mayServe: [N2.address],
+    checkIntervalMs: 3_600_000,
+  });
+  await clock.advance(11_000);
+  assert.equal(isTrusted(), false);
 });
 
 test('a round in progress asks and concludes nothing once the self-tests are stopped', async () => {
