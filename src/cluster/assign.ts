@@ -73,6 +73,8 @@ export interface UnprovenPath extends Pick<Path, 'carriesEstablished'> {
 export type RelayDuty =
   | {
       readonly macs: readonly string[];
+      /** The same MACs, with the address of their member. */
+      readonly hosts: readonly { readonly address: string; readonly macs: readonly string[] }[];
       readonly awaited: readonly string[];
       /**
        * The members to which relaying is not known to work. The field is absent if there are none.
@@ -282,6 +284,7 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
   });
   return {
     macs: members.flatMap(relayMacs),
+    hosts: members.map((member) => ({ address: hostOf(member.address), macs: relayMacs(member) })),
     awaited: awaited.map(({ address }) => hostOf(address)),
     ...(unproven.length > 0 && { unproven }),
   };

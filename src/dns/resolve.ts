@@ -55,6 +55,7 @@ export function frontendResolver(
         ? relay
         : {
             ...relay,
+            hosts: resolveEach(relay.hosts, ipOf),
             awaited: relay.awaited.flatMap((host) => ipOf(host) ?? []),
             ...(relay.unproven && { unproven: resolveEach(relay.unproven, ipOf) }),
           },

@@ -86,6 +86,8 @@ export type Relayable =
   | {
       readonly link: string;
       readonly macs: readonly string[];
+      /** The same MACs, with the address of their member. */
+      readonly hosts?: readonly { readonly address: string; readonly macs: readonly string[] }[];
       readonly awaited: readonly string[];
       /**
        * The members for which the link self-test has not yet shown that the network passes
@@ -283,6 +285,8 @@ export interface AbsentHosts {
 export interface RelayMember extends ForwardBackend {
   /** May be given new connections. */
   readonly fresh: boolean;
+  /** Is offered a new connection only after all `fresh` members have declined it. */
+  readonly isReserve?: boolean;
   /** May have established connections. */
   readonly alive: boolean;
   /**
@@ -293,6 +297,8 @@ export interface RelayMember extends ForwardBackend {
   readonly isLast?: boolean;
   /** Has left the cluster or changed address, but keeps its established connections. */
   readonly hasLeft?: true;
+  /** By these MACs, the holder recognizes the clients that run on this member. */
+  readonly macs?: readonly string[];
 }
 
 /** How members relay the connections of one VIP:port, regardless of the holder. */

@@ -56,6 +56,8 @@ interface Frame extends Partial<Segment> {
   readonly source?: string;
   readonly destination?: string;
   readonly ttl?: number;
+  /** Whether the TCP header has options, as that of a real client's SYN has. */
+  readonly hasOptions?: boolean;
 }
 
 // The slots are those that version 0.2.0 computes for the client's port 40,000.
@@ -93,7 +95,9 @@ for (const { family, net, slot } of [
       sequence: 1_001,
       acknowledges: 5_001,
       ...frame,
+      ...(frame.hasOptions && { payloadBytes: 4 }),
     });
+    if (frame.hasOptions) packet.writeUInt8(6 << 4, packet.length - 12);
     packet.writeUInt8(ttl, family === 4 ? 8 : 7);
     if (family === 4) {
       packet.writeUInt16BE(0, 10);
@@ -213,6 +217,44 @@ for (const { family, net, slot } of [
     expect({}, TC_ACT_REDIRECT);
     expect({}, TC_ACT_REDIRECT);
     assert.deepEqual(counts(), ['1/1', '0/0', '0/0']);
+  });
+
+  test(`members in reserve get a SYN after all others, and other packets in turn, IPv${family}`, () => {
+    const reserve = { fresh: false, isReserve: true };
+    configure([1, 2], {
+      members: members.map((it, at) => (at === 1 ? { ...it, ...reserve } : it)),
+    });
+    expect(syn, TC_ACT_REDIRECT);
+    assert.deepEqual(counts(), ['0/0', '0/0', '0/1']);
+    expect({ ...syn, source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
+    assert.deepEqual(counts(), ['0/0', '0/1', '0/0']);
+    expect({ ...syn, source, ttl: 15 }, TC_ACT_UNSPEC);
+    expect({ source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
+  });
+
+  test(`a member's own client is offered to the other members, IPv${family}`, () => {
+    const withMac = members.map((it, at) => (at === 1 ? { ...it, macs: [Mac.member] } : it));
+    const own = { place: 0, port: 6444, former: null };
+    const opening = { ...syn, source, hasOptions: true };
+    configure([1, 2, 0], { members: withMac, own });
+    expect(opening, TC_ACT_REDIRECT);
+    assert.deepEqual(counts(), ['0/0', '0/0', '0/1']);
+    expect({ source }, TC_ACT_REDIRECT);
+
+    // If they decline, the holder's NAT takes the connection, and its later packets.
+    expect({ ...opening, ttl: 17 }, TC_ACT_UNSPEC);
+    expect({ source }, TC_ACT_UNSPEC);
+
+    // The holder's own backend comes first if it listens.
+    configure([1, 2, 0], { members: withMac });
+    expect(opening, TC_ACT_UNSPEC);
+    assert.deepEqual(counts(), ['0/1', '0/0', '0/0']);
+  });
+
+  test(`the holder returns a self-test's SYN that its backend does not take, IPv${family}`, () => {
+    configure([1, 2, 0], { own: { place: 0, port: 6444, former: null } });
+    const returned = { source: Mac.own, destination: Mac.member, ttl: 17 };
+    expect({ ...syn, source }, TC_ACT_REDIRECT, returned);
   });
 
   test(`the local backend is preferred only while it listens, IPv${family}`, () => {

@@ -1,7 +1,7 @@
 /** Decides which kernel data paths to self-test for a frontend. Pure. */
 import { type HostPaths, isKernel, kernelChoice, mayRelay } from '../data-path.ts';
-import type { BackendView, DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
-import type { FrontendReport } from '../worker/protocol.ts';
+import type { DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
+import type { BackendReport, FrontendReport } from '../worker/protocol.ts';
 import type { Candidate, Target } from './self-tests.ts';
 
 /** The kernel paths that `auto` might select, or the configured one. */
@@ -22,7 +22,14 @@ export function pathsToTest(
  * Whether a backend may be able to serve clients. One that is down without a sign of a fault of its
  * own, such as a refusal or a failing check, may only have been cut off by a firewall.
  */
-function mayServe({ state, refuses, failingChecks, resetting }: BackendView): boolean {
+function mayServe({
+  state,
+  refuses,
+  failingChecks,
+  resetting,
+  lastResort,
+}: BackendReport): boolean {
+  if (lastResort === true) return true;
   if (state !== 'down') return state !== 'draining';
   return refuses !== true && resetting !== true && failingChecks === undefined;
 }
@@ -46,6 +53,7 @@ export function candidateOf(
     vip,
     isChosen,
     isSourceHash,
+    checkIntervalMs: frontend.healthCheck.intervalMs,
     backends: ready,
     ...(report && { mayServe: report.backends.filter(mayServe).map(({ address }) => address) }),
     path: { kind, port, vip, link, macs },

@@ -130,6 +130,6 @@ export class Departed {
  * plan must still list that address of this host's backend.
  */
 function memberOf({ member, silence }: Departure): RelayMember {
-  const departed = { ...member, weight: 0, fresh: false, hasLeft: true } as const;
+  const departed = { ...member, weight: 0, fresh: false, isReserve: false, hasLeft: true } as const;
   return silence.isGone() ? { ...departed, alive: false, isLast: true } : departed;
 }

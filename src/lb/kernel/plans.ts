@@ -4,15 +4,7 @@
  */
 import { sameData } from '../../base/same-data.ts';
 import { enforcedSources } from '../allowed-sources.ts';
-import type {
-  AbsentHosts,
-  DesiredBackend,
-  DesiredFrontend,
-  ForwardBackend,
-  ForwardPlan,
-  RelayMember,
-  RelayPlan,
-} from '../ports.ts';
+import type { DesiredBackend, DesiredFrontend, ForwardBackend, ForwardPlan } from '../ports.ts';
 import type { BackendReport, FrontendReport } from '../worker/protocol.ts';
 
 /** @param index the backend's position in the spec, which is usually its position in the report */
@@ -56,8 +48,8 @@ function computePlan(
       each.address === desired.address && each.port === desired.port;
     const seen = reportOf(report, desired, index);
     const wasUsable = (): boolean => before?.backends.some(sameEndpoint) === true;
-    const isServing =
-      (seen?.state === 'up' || seen?.state === 'degraded') && seen.bypassed !== true;
+    const isAnswering = seen?.state === 'up' || seen?.state === 'degraded';
+    const isServing = seen?.lastResort === true || (isAnswering && seen.bypassed !== true);
     const isUsable = seen?.judged === true ? isServing : wasUsable() && seen?.state !== 'draining';
     if (!isUsable || seen?.standby === true) return [];
     const { weight, mode } = desired;
@@ -91,83 +83,4 @@ function planWith(frontend: DesiredFrontend, backends: readonly ForwardBackend[]
 
 function serversOf({ backends }: DesiredFrontend): NonNullable<ForwardPlan['servers']> {
   return backends.map(({ name, address, port }) => ({ name, address, port }));
-}
-
-export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
-  /** The eligible backends, as on every data path. */
-  readonly plan: ForwardPlan;
-  readonly report: FrontendReport | undefined;
-  readonly home: ReadonlySet<string>;
-  readonly absent: AbsentHosts;
-  /** Whether a member passed its last relay self-test. */
-  readonly reaches: (backend: DesiredBackend) => boolean;
-  /** Whether this host's firewall blocks some clients. Other members then take all new ones. */
-  readonly isShut: boolean;
-  /**
-   * Whether a member may have relayed connections. One that has just joined has none, because it
-   * does not run the relay's eBPF program yet.
-   */
-  readonly isFamiliar: (address: string) => boolean;
-  /**
-   * The hosts that had stopped responding for long enough to count as gone, and whose backend has
-   * refused all connections since. They have probably rebooted.
-   */
-  readonly lost?: ReadonlySet<string>;
-}
-
-/**
- * Whether a backend's host has stopped responding to health checks: `silent` at first, and `gone`
- * once its connections are given up. Null if the host responds, even if only with a refusal.
- */
-export function silenceIn(
-  report: FrontendReport | undefined,
-  { name, address }: Pick<DesiredBackend, 'name' | 'address'>,
-): 'silent' | 'gone' | null {
-  const seen = report?.backends.find((each) => each.name === name && each.address === address);
-  if (seen === undefined || seen.refuses === true) return null;
-  if (seen.gone) return 'gone';
-  return seen.silent === true ? 'silent' : null;
-}
-
-/**
- * Returns the relay plan of a frontend, or null if it cannot use the relay. Another member gets new
- * connections even if its backend fails this host's health check, because that member knows best
- * whether it can serve, and passes a connection on if it cannot. It gets none if it is draining,
- * does not respond at all, or has not passed the self-tests of the relay and the link.
- */
-export function relayPlanOf(
-  { backends, relay }: DesiredFrontend,
-  { plan, report, home, absent, reaches, isShut, isFamiliar, lost, ...way }: RelayView,
-): ForwardPlan | null {
-  if (relay === undefined || 'problem' in relay) return null;
-  const members = backends.map(({ draining, ...backend }) => {
-    const { address, port } = backend;
-    const silence = silenceIn(report, backend);
-    const isOwn = home.has(address);
-    const hasRelay = isOwn || reaches({ draining, ...backend });
-    const serves = plan.backends.some((each) => each.address === address && each.port === port);
-    const unproven = relay.unproven?.find((each) => each.address === address);
-    const takes = isOwn ? serves : !unproven && silence === null && hasRelay;
-    const fresh = takes && !draining && backend.weight > 0;
-    // A member that is dead, or to which the network does not pass the packets of established
-    // connections, is no longer offered those packets. Its clients then get a reset instead of
-    // hanging.
-    const isDead =
-      silence === 'gone' || absent.dead.has(address) || unproven?.carriesEstablished === false;
-    const isBooting = !hasRelay && lost?.has(address) === true;
-    const alive = isOwn || (isFamiliar(address) && !isDead && !isBooting);
-    const member = { ...backend, fresh, alive };
-    // The SYNs of new connections normally skip the members that are marked `isLast` here. Later
-    // packets must then not visit those members first either, so they come last in the order.
-    const isLast = absent.missed.has(address) || !hasRelay || (silence !== null && !isOwn);
-    return isLast ? { ...member, isLast } : member;
-  });
-  // A member is doubtful if it misses heartbeats, or if it is this host and its firewall blocks
-  // some clients. Doubtful members get new connections only if no other member can take them.
-  const isDoubtful = ({ address }: RelayMember): boolean =>
-    absent.missed.has(address) || (isShut && home.has(address));
-  const present = members.map((each) => ({ ...each, fresh: each.fresh && !isDoubtful(each) }));
-  const isAnyFresh = present.some(({ fresh }) => fresh);
-  const { link, macs } = relay;
-  return { ...plan, relay: { ...way, link, macs, members: isAnyFresh ? present : members } };
 }

@@ -4,7 +4,8 @@ import { mayRelay } from '../data-path.ts';
 import type { AbsentHosts, DesiredBackend, DesiredFrontend, ForwardPlan } from '../ports.ts';
 import { Departed } from './departed.ts';
 import type { KernelPaths } from './paths.ts';
-import { type RelayView, relayPlanOf, reportOf, silenceIn } from './plans.ts';
+import { reportOf } from './plans.ts';
+import { type RelayView, relayPlanOf, silenceIn } from './relay-members.ts';
 
 export class RelayPlanner {
   absent: AbsentHosts = { missed: new Set(), dead: new Set() };

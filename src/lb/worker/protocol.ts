@@ -110,6 +110,8 @@ export interface BackendReport extends BackendView {
   readonly gone: boolean;
   /** Its host answers no connection attempt, not even with a refusal. */
   readonly silent?: boolean;
+  /** It is `down`, but gets connections all the same (health/last-resort.ts). */
+  readonly lastResort?: boolean;
 }
 
 export function parseToWorker(message: unknown): ToWorker | { readonly invalid: string } {
@@ -310,6 +312,7 @@ const isBackendReport = isShape<BackendReport>({
   certExpires: optional(isText),
   bypassed: optional(isFlag),
   standby: optional(isFlag),
+  lastResort: optional(isFlag),
   resetting: optional(isFlag),
 });
 

@@ -1,6 +1,6 @@
 /**
- * Deletes our tables and empties our sets through netlink, which works even if the `nft` program is
- * missing or crashes.
+ * Deletes our tables and empties our sets and chains through netlink, which works even if the `nft`
+ * program is missing or crashes.
  */
 import { Errno, unless } from '../libc.ts';
 import { attribute, cString } from '../netlink/message.ts';
@@ -22,7 +22,10 @@ const NFNL_SUBSYS_NFTABLES = 10;
 const NFNL_MSG_BATCH_BEGIN = 16;
 const NFNL_MSG_BATCH_END = 17;
 const NFT_MSG_DELTABLE = (NFNL_SUBSYS_NFTABLES << 8) | 2;
+const NFT_MSG_DELRULE = (NFNL_SUBSYS_NFTABLES << 8) | 8;
 const NFT_MSG_DELSETELEM = (NFNL_SUBSYS_NFTABLES << 8) | 14;
+const NFTA_RULE_TABLE = 1;
+const NFTA_RULE_CHAIN = 2;
 
 /**
  * Deletes the table, and blocks until it is gone. Returns a list with the table's description,
@@ -59,6 +62,16 @@ export async function deleteTableLater(
 export function flushSet(family: NftFamily, set: string, table = TABLE): void {
   const payload = elementsQuery(family, set, table);
   commit({ type: NFT_MSG_DELSETELEM, payload, what: `flush the nft set ${set}` });
+}
+
+/** Deletes a chain's rules, and blocks until that is done. A missing chain is not an error. */
+export function flushChain(family: NftFamily, chain: string, table: string): void {
+  const payload = Buffer.concat([
+    Uint8Array.of(NftFamily[family], 0, 0, 0),
+    attribute(NFTA_RULE_TABLE, cString(table)),
+    attribute(NFTA_RULE_CHAIN, cString(chain)),
+  ]);
+  commit({ type: NFT_MSG_DELRULE, payload, what: `flush the nft chain ${chain}` });
 }
 
 function commit(request: NetlinkRequest): void {

@@ -163,7 +163,7 @@ export class RelayForwarder implements Forwarder {
       if (isRetired !== true || relay.own?.address === address) continue;
       if (!relay.members.some(isLost)) continue;
       const members = relay.members.map((each) =>
-        isLost(each) ? { ...each, fresh: false, alive: false } : each,
+        isLost(each) ? { ...each, fresh: false, isReserve: false, alive: false } : each,
       );
       plans.set(key, { ...plan, relay: { ...relay, members } });
       isChanged = true;
@@ -424,7 +424,8 @@ function hostedOn(
   const isCurrent = ({ hasLeft }: RelayMember): boolean => hasLeft !== true;
   const present = hosted.find(isCurrent);
   const absent = relay.members.filter(isCurrent).find(({ address }) => missing.has(address));
-  const own = present ?? (absent && { ...absent, fresh: false, alive: true }) ?? null;
+  const own =
+    present ?? (absent && { ...absent, fresh: false, isReserve: false, alive: true }) ?? null;
   const members = relay.members.map((each) => (!present && own && each === absent ? own : each));
   const former = hosted.find(({ hasLeft }) => hasLeft === true)?.address ?? null;
   return [[keyOf(plan), { ...plan, relay: { ...relay, members, own, former } }]];

@@ -15,6 +15,8 @@ const NO_MEMBER = 0xff;
 export const SizeOf = {
   frontendKey: 24,
   frontend: 72,
+  sender: 8,
+  exception: 12,
   flowKey: 48,
   sourceKey: 48,
   flow: 12,
@@ -41,6 +43,7 @@ export interface FrontendEntry {
   readonly firstSlot: number;
   readonly flags: number;
   readonly accepting: readonly number[];
+  readonly reserve: readonly number[];
   readonly alive: readonly number[];
   readonly local: (Endpoint & { readonly member: number; readonly former: string | null }) | null;
   readonly generation: number;
@@ -64,7 +67,23 @@ export function encodeFrontend(entry: FrontendEntry): Buffer {
   value.set(encodeAddress(local?.address ?? '::'), 24);
   value.set(encodeAddress(local?.former ?? '::'), 40);
   value.writeUInt32LE(entry.generation, 56);
+  value.writeUInt32LE(bitMask(entry.reserve), 60);
   value.writeBigUInt64LE(BigInt(Math.ceil(entry.reorderedUntil)) * 1_000_000n, 64);
+  return value;
+}
+
+/** struct sender */
+export function encodeSender(isCurrent: boolean, numbers: readonly number[]): Buffer {
+  const value = Buffer.alloc(SizeOf.sender);
+  value.writeUInt32LE(Number(isCurrent), 0);
+  value.writeUInt32LE(bitMask(numbers), 4);
+  return value;
+}
+
+/** A struct exception of the kind NOT_RELAYED. */
+export function encodeNotRelayed(generation: number): Buffer {
+  const value = Buffer.alloc(SizeOf.exception);
+  value.writeUInt32LE(generation, 0);
   return value;
 }
 

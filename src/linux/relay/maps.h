@@ -38,10 +38,33 @@ struct frontend {
   struct ip_address backend_address;
   /* The backend's address before the host was renumbered, or zero. */
   struct ip_address former_address;
-  /* Entries of `bypassed` with another generation are obsolete. */
+  /* Entries of `exceptions` with another generation are obsolete. */
   __u32 generation;
+  /* Bit mask of the members that are offered a new connection after those in `accepting`. */
+  __u32 reserve;
   /* Until this time (CLOCK_MONOTONIC, ns), a returned packet may have begun in an earlier order. */
   __u64 reordered_until;
+};
+
+/* The host behind a member's MAC address. */
+struct sender {
+  /* Zero if the member has been removed. */
+  __u32 is_current;
+  /* Bit mask of its member numbers. It has one for each address at which it runs a backend. */
+  __u32 numbers;
+};
+
+/* A connection that the holder cannot treat by its packets alone. */
+struct exception {
+  __u32 generation;
+  enum {
+    /* The holder's NAT or proxy carries it. */
+    NOT_RELAYED,
+    /* Its client runs on another member. */
+    MEMBER_CLIENT,
+  } kind;
+  /* For MEMBER_CLIENT: that member's `numbers`. */
+  __u32 client_host;
 };
 
 /* A connection as the client sees it. */
@@ -112,12 +135,12 @@ struct probe {
 extern struct bpf_map frontends; /* hash: frontend_key -> frontend */
 extern struct bpf_map orders;    /* array: slot -> __u8[ORDER_LENGTH] member numbers */
 extern struct bpf_map hops;      /* array: member number -> bpf_redir_neigh */
-extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> __u32, 0 if removed */
+extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> sender */
 extern struct bpf_map probes;    /* array of one probe */
 extern struct bpf_map sources;   /* LPM trie: source_key -> __u32 */
 
-/* Connections on another data path of the holder. */
-extern struct bpf_map bypassed; /* LRU: flow_key -> __u32 generation */
+/* Written by the holder's program, and by the agent. */
+extern struct bpf_map exceptions; /* LRU: flow_key -> exception */
 
 /* See ownership.h. */
 extern struct bpf_map recent;   /* LRU: flow_key -> flow */
@@ -134,6 +157,8 @@ extern struct bpf_map scratch; /* per-CPU array of one packet */
 
 _Static_assert(sizeof(struct frontend_key) == 24, "update layout.ts");
 _Static_assert(sizeof(struct frontend) == 72, "update layout.ts");
+_Static_assert(sizeof(struct sender) == 8, "update layout.ts");
+_Static_assert(sizeof(struct exception) == 12, "update layout.ts");
 _Static_assert(sizeof(struct flow_key) == 48, "update layout.ts");
 _Static_assert(sizeof(struct flow) == 12, "update layout.ts");
 _Static_assert(sizeof(struct handshake) == 32, "update layout.ts");

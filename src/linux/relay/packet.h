@@ -42,6 +42,11 @@ struct packet {
   /* In host byte order. */
   __u32 seq;
   __u32 ack_seq;
+  /* The member numbers of the host that sent the frame. */
+  __u32 sender;
+  /* If `is_member_client`: the member numbers of the client's host. Otherwise zero. */
+  __u32 client_host;
+  bool is_member_client;
   /* The IPv4 TTL or the IPv6 hop limit. */
   __u8 ttl;
   bool is_ipv6;
@@ -55,6 +60,7 @@ struct packet {
     struct icmp_error icmp;
     struct bpf_sock_tuple tuple;
     struct flow flow;
+    struct exception exception;
     struct handshake handshake;
     struct {
       struct client_key key;

@@ -11,6 +11,10 @@
  * The holder needs no state to find a connection, so connections survive a failover. Only the
  * holder walks the order, so members may disagree about it while membership changes.
  *
+ * A member's own clients normally never reach the holder, because that member's rules balance them.
+ * They do reach it while the member has no agent, and the holder then needs a record of each
+ * connection: see note_member_client().
+ *
  * The hash and the use of the TTL are a protocol between members of different versions.
  */
 #include "../bpf/common.h"
@@ -45,6 +49,8 @@ enum tag {
   TAG_TENTATIVE = 0x48460003,
   /* No member has the connection, and rules.ts resets it. */
   TAG_DECLINED = 0x48460004,
+  /* The relay cannot serve this new connection, and rules.ts balances it with NAT. */
+  TAG_BALANCED = 0x48460005,
 };
 
 /* Reinjection clears skb->priority, so a tag makes that trip in the 16 bits of skb->tc_index. */
@@ -87,11 +93,11 @@ static __always_inline void deliver_tentative_copy(struct __sk_buff *skb) {
 static __always_inline bool was_delivered(struct __sk_buff *skb) {
   __u32 index = skb->tc_index;
 
-  if (index >= TC_INDEX_OF(TAG_ACCEPTED) && index <= TC_INDEX_OF(TAG_DECLINED)) {
+  if (index >= TC_INDEX_OF(TAG_ACCEPTED) && index <= TC_INDEX_OF(TAG_BALANCED)) {
     skb->priority = TAG_ACCEPTED + index - TC_INDEX_OF(TAG_ACCEPTED);
     skb->tc_index = 0;
   }
-  return skb->priority >= TAG_ACCEPTED && skb->priority <= TAG_DECLINED;
+  return skb->priority >= TAG_ACCEPTED && skb->priority <= TAG_BALANCED;
 }
 
 static __always_inline int redirect_to(struct __sk_buff *skb, struct bpf_redir_neigh *next_hop) {
@@ -121,13 +127,14 @@ static __always_inline int return_to_sender(struct __sk_buff *skb, struct packet
 static __always_inline enum origin origin_of(struct __sk_buff *skb, struct packet *packet) {
   packet->arg.mac = 0;
   bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_source), &packet->arg.mac, ETH_ALEN);
-  const __u32 *is_current = bpf_map_lookup_elem(&members, &packet->arg.mac);
+  const struct sender *sender = bpf_map_lookup_elem(&members, &packet->arg.mac);
 
-  if (!is_current) return FROM_CLIENT;
+  if (!sender) return FROM_CLIENT;
+  packet->sender = sender->numbers;
   /* TTL 1 is not a return: a client on the same link may well use it. */
   if (packet->ttl <= TTL_FIRST_RETURN && packet->ttl % 2 == 1 && packet->ttl != 1) return RETURNED;
   /* A removed member still returns packets, but what else it sends comes from its own clients. */
-  return *is_current ? OFFERED : FROM_CLIENT;
+  return sender->is_current ? OFFERED : FROM_CLIENT;
 }
 
 /* Consecutive ports get consecutive slots, which spreads one client's connections evenly. */
@@ -157,6 +164,28 @@ static __always_inline __u32 declined_count(const struct packet *packet, enum or
   return is_mid_flow_without_lease(packet) ? later_returns : later_returns + 1;
 }
 
+/*
+ * Finds the next stop among the `eligible` members of an order. `declined` counts the members to
+ * pass over, and is reduced by those that were passed.
+ */
+static __always_inline void walk_order(struct route *route, const __u8 *order,
+                                       const struct frontend *frontend, __u32 eligible,
+                                       __u32 *declined) {
+#pragma unroll
+  for (int i = 0; i < ORDER_LENGTH; i++) {
+    __u32 member = order[i];
+
+    if (member == NO_MEMBER) break;
+    if (!(eligible >> member & 1)) continue;
+    if (member == frontend->local_member) {
+      route->tries_local = *declined == 0;
+    } else if ((*declined)-- == 0) {
+      route->member = member;
+      break;
+    }
+  }
+}
+
 /* Finds the next stop in the connection's order, after the members that have declined. */
 static __always_inline struct route
 next_route(struct packet *packet, const struct frontend *frontend, enum origin origin) {
@@ -169,44 +198,74 @@ next_route(struct packet *packet, const struct frontend *frontend, enum origin o
   packet->arg.index = frontend->first_slot + slot_of(packet, frontend);
   const __u8 *order = bpf_map_lookup_elem(&orders, &packet->arg.index);
   if (!order) return route;
-#pragma unroll
-  for (int i = 0; i < ORDER_LENGTH; i++) {
-    __u32 member = order[i];
-
-    if (member == NO_MEMBER) break;
-    if (!(eligible >> member & 1)) continue;
-    if (member == frontend->local_member) {
-      route.tries_local = declined == 0;
-    } else if (declined-- == 0) {
-      route.member = member;
-      break;
-    }
-  }
-  if (frontend->flags & FRONTEND_PREFER_LOCAL) route.tries_local = origin == FROM_CLIENT;
+  walk_order(&route, order, frontend, eligible & ~packet->client_host, &declined);
+  if (route.member == NO_MEMBER && is_syn(packet))
+    walk_order(&route, order, frontend, frontend->reserve & ~packet->client_host, &declined);
+  if (frontend->flags & FRONTEND_PREFER_LOCAL || packet->is_member_client)
+    route.tries_local = origin == FROM_CLIENT;
   return route;
+}
+
+static __always_inline void add_exception(struct packet *packet, const struct frontend *frontend,
+                                          __u32 kind) {
+  packet->arg.exception.generation = frontend->generation;
+  packet->arg.exception.kind = kind;
+  packet->arg.exception.client_host = packet->sender;
+  bpf_map_update_elem(&exceptions, &packet->flow, &packet->arg.exception, BPF_ANY);
+}
+
+static __always_inline const struct exception *find_exception(struct packet *packet,
+                                                              const struct frontend *frontend) {
+  const struct exception *exception = bpf_map_lookup_elem(&exceptions, &packet->flow);
+
+  return exception && exception->generation == frontend->generation ? exception : NULL;
 }
 
 /* A connection stays on the data path that was active on the holder when it opened. */
 static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet *packet,
-                                           const struct frontend *frontend) {
+                                           const struct frontend *frontend, enum origin origin) {
   const struct flow_key *flow = &packet->flow;
+  bool is_unmixed = (frontend->flags & (FRONTEND_ACTIVE | FRONTEND_MIXED)) == FRONTEND_ACTIVE;
 
-  if ((frontend->flags & (FRONTEND_ACTIVE | FRONTEND_MIXED)) == FRONTEND_ACTIVE) return false;
+  if (is_unmixed && origin == FROM_CLIENT) return false;
   if (is_syn(packet)) {
     if (frontend->flags & FRONTEND_ACTIVE) {
-      bpf_map_delete_elem(&bypassed, flow);
+      bpf_map_delete_elem(&exceptions, flow);
       return false;
     }
-    bpf_map_update_elem(&bypassed, flow, &frontend->generation, BPF_ANY);
+    add_exception(packet, frontend, NOT_RELAYED);
     return true;
   }
 
-  const __u32 *generation = bpf_map_lookup_elem(&bypassed, flow);
-  if (generation && *generation == frontend->generation) return true;
+  const struct exception *exception = find_exception(packet, frontend);
+  if (exception) return exception->kind == NOT_RELAYED;
+  if (is_unmixed) return false;
   /* The proxy's sockets have the VIP as their local address. */
   __u32 state = release_socket(
       lookup_socket(skb, packet, flow->client_port, &flow->frontend.vip, flow->frontend.port));
   return state != BPF_TCP_CLOSE && state != BPF_TCP_LISTEN && state != BPF_TCP_TIME_WAIT;
+}
+
+/*
+ * Suppose that the agent on n3 has stopped, and n3's kubelet connects to the holder n1. Its packets
+ * look like offers from n3. If n1 returned those that its own backend does not take, n3 would drop
+ * them, because they have its own address as their source.
+ *
+ * But only the holder offers SYNs, so a SYN that comes to the holder from a member is from a client
+ * there. The holder records that connection, and treats its packets like any client's, except that
+ * it offers none to the client's host. The SYN of a member's self-test must still be returned, and
+ * is recognized by having no TCP options.
+ */
+static __always_inline void note_member_client(struct packet *packet,
+                                               const struct frontend *frontend,
+                                               enum origin origin) {
+  if (origin == OFFERED && is_syn(packet) && packet->tcp.doff > sizeof(struct tcphdr) / 4)
+    add_exception(packet, frontend, MEMBER_CLIENT);
+  const struct exception *exception = find_exception(packet, frontend);
+
+  if (!exception || exception->kind != MEMBER_CLIENT) return;
+  packet->is_member_client = true;
+  packet->client_host = exception->client_host;
 }
 
 /* Members filter too, but one whose agent is stopped may have an outdated list. */
@@ -284,6 +343,11 @@ static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet
       bpf_ktime_get_ns() < frontend->reordered_until)
     return TC_ACT_SHOT;
   assign_handshake(packet, route.member);
+  /* Only the client's own host is left, which accepts the connection from another source address. */
+  if (route.member == NO_MEMBER && is_syn(packet) && frontend->accepting & packet->client_host) {
+    add_exception(packet, frontend, NOT_RELAYED);
+    return deliver(skb, TAG_BALANCED);
+  }
   if (route.member == NO_MEMBER)
     return deliver(skb, is_mid_flow_without_lease(packet) ? TAG_DECLINED : TAG_ACCEPTED);
   if (origin == RETURNED) set_ttl(skb, packet, packet->ttl - 1);
@@ -300,6 +364,8 @@ SEC("tc") int relay(struct __sk_buff *skb) {
   if (parse_packet(skb, packet)) frontend = bpf_map_lookup_elem(&frontends, &packet->flow.frontend);
   if (!frontend) return skb->priority == TAG_BRIDGED ? deliver(skb, TAG_ACCEPTED) : TC_ACT_UNSPEC;
 
+  packet->is_member_client = false;
+  packet->client_host = 0;
   enum origin origin = origin_of(skb, packet);
   /* Otherwise clang tests the map pointer again, which older verifiers reject. */
   barrier_var(origin);
@@ -309,10 +375,13 @@ SEC("tc") int relay(struct __sk_buff *skb) {
     if (probe) return forward_probe(skb, packet, probe);
     /* The probe of a removed member. The agent has seen it, and it must not count as a client. */
     if (packet->seq == RETURN_PROBE_SEQ && packet->ack_seq == RETURN_PROBE_SEQ) return TC_ACT_SHOT;
+    note_member_client(packet, frontend, RETURNED);
   } else if (origin == FROM_CLIENT || packet->ttl > TTL_FIRST_RETURN) {
     /* On its first hop, a member's packet may come from a client on that member. */
     if (deadline_is_valid(CELL_LEASE_DEADLINE)) {
-      if (bypasses_relay(skb, packet, frontend)) return deliver(skb, TAG_ACCEPTED);
+      if (bypasses_relay(skb, packet, frontend, origin)) return deliver(skb, TAG_ACCEPTED);
+      if (origin == OFFERED) note_member_client(packet, frontend, OFFERED);
+      if (packet->is_member_client) origin = FROM_CLIENT;
     } else if (origin == FROM_CLIENT) {
       /*
        * The client's neighbour entry is stale, and a reset would end a connection on

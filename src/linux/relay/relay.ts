@@ -39,8 +39,10 @@ import {
   decodeProbe,
   encodeFrontend,
   encodeNextHop,
+  encodeNotRelayed,
   encodeOrders,
   encodeProbe,
+  encodeSender,
   endpointKey,
   type FrontendEntry,
   FrontendFlag,
@@ -63,6 +65,8 @@ export interface RelayMember {
   readonly address: string;
   /** Whether the member accepts new connections. */
   readonly fresh: boolean;
+  /** Whether the member is offered a new connection after all `fresh` members have declined it. */
+  readonly isReserve?: boolean;
   /** Whether the member may still have existing connections, and so is offered their packets. */
   readonly alive: boolean;
   /**
@@ -71,6 +75,8 @@ export interface RelayMember {
    * packet.
    */
   readonly isLast?: boolean;
+  /** The member's MACs. A client that sends from one of them is not relayed to this member. */
+  readonly macs?: readonly string[];
 }
 
 /** A frontend: one VIP and port. */
@@ -123,7 +129,7 @@ export class Relay {
   /** The keys in the kernel's map of allowed source subnets, by frontend and subnet. */
   readonly #sources = new Map<string, Buffer>();
   /** A copy of the kernel's map `members`. */
-  #macs: ReadonlyMap<string, number> = new Map();
+  #macs: ReadonlyMap<string, Buffer> = new Map();
   /**
    * The indexes of the interfaces to which the program is attached. Null before the first call of
    * {@link set}.
@@ -172,9 +178,9 @@ export class Relay {
     links: ReadonlySet<number>,
     formerMacs: readonly string[] = [],
   ): Work {
-    const senders = new Map([...macs, ...formerMacs].map((mac) => [mac, Number(macs.has(mac))]));
+    const senders = this.#sendersOf(frontends, macs, formerMacs);
     for (const [mac, value] of senders) {
-      if (this.#macs.get(mac) !== value) updateMap(this.#maps.members, macKey(mac), u32(value));
+      if (!this.#macs.get(mac)?.equals(value)) updateMap(this.#maps.members, macKey(mac), value);
     }
     const sources = new Set((yield* mapping(frontends, (each) => this.#addSources(each))).flat());
     const tables = new Set<string>();
@@ -236,7 +242,7 @@ export class Relay {
   leave(frontend: Endpoint, client: Endpoint): void {
     const entry = this.#frontends.get(idOf(frontend));
     if (entry === undefined) return;
-    updateMap(this.#maps.bypassed, flowKey(frontend, client), u32(entry.generation));
+    updateMap(this.#maps.exceptions, flowKey(frontend, client), encodeNotRelayed(entry.generation));
   }
 
   /**
@@ -271,6 +277,21 @@ export class Relay {
    */
   stands(index: number): boolean {
     return this.#attachment.runsFirst(index);
+  }
+
+  /** The contents of the kernel's map `members`, by MAC. */
+  #sendersOf(
+    frontends: readonly RelayEnd[],
+    macs: ReadonlySet<string>,
+    formerMacs: readonly string[],
+  ): ReadonlyMap<string, Buffer> {
+    const members = frontends.flatMap((frontend) => frontend.members);
+    const senderOf = (mac: string): Buffer => {
+      const own = members.filter((member) => member.macs?.includes(mac));
+      const numbers = own.map(({ address }) => this.#numberOf(address));
+      return encodeSender(macs.has(mac), numbers);
+    };
+    return new Map([...macs, ...formerMacs].map((mac) => [mac, senderOf(mac)]));
   }
 
   /**
@@ -312,6 +333,7 @@ export class Relay {
       firstSlot,
       flags: frontend.allowedSources === undefined ? flags : flags | FrontendFlag.restricted,
       accepting: members.filter(({ fresh }) => fresh).map(numberOf),
+      reserve: members.filter(({ isReserve }) => isReserve).map(numberOf),
       alive,
       reorderedUntil: known ? this.#reorderedUntil(known, { firstSlot, alive }, gone) : 0,
       generation: known?.generation ?? this.#nextGeneration++,

@@ -12,7 +12,8 @@
  *   would then reset the connections that other members serve.
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. If
  *   this host holds the VIP and uses another data path for a frontend (the `standby` sets), the
- *   chain leaves those clients to that path.
+ *   chain leaves those clients to that path. On the holder, the chain also gets a client on another
+ *   member if only that member's own backend is left.
  * - `retried` gives those local clients another backend when one refuses (retry-rules.ts). For
  *   clients on other hosts, the program does that by trying the next member.
  * - `unknown` resets packets that a member has forwarded here and that were not translated. They
@@ -78,6 +79,7 @@ const Tag = {
   accepted: '4846:2',
   tentative: '4846:3',
   declined: '4846:4',
+  balanced: '4846:5',
 } as const;
 
 /**
@@ -129,6 +131,7 @@ export const relayTable: ForwardTable = {
   frame: `${declarations()}  chain postpone {
     meta priority ${Tag.accepted} accept
     meta priority ${Tag.tentative} accept
+    meta priority ${Tag.balanced} accept
     ether saddr != @members fib daddr type != local accept
     meta priority set ${Tag.bridged} notrack
   }
@@ -144,6 +147,7 @@ export const relayTable: ForwardTable = {
     ip6 daddr . meta l4proto . th dport @attached6 drop
   }
   chain take {
+    meta priority ${Tag.balanced} goto choose
     tcp flags & syn == 0 meta priority != ${Tag.accepted} jump unconfirmed
     ${OPENS} ip daddr . meta l4proto . th dport @refused4 return
     ${OPENS} ip6 daddr . meta l4proto . th dport @refused6 return
@@ -187,9 +191,9 @@ ${SENDING}${REFUSING}${retryChains('oifname != @links')}`,
  * them to the holder. That is needed whenever the holder may be using the relay, even if this host
  * would not use it as the holder.
  *
- * A relaying holder cannot serve a member's own clients. It mistakes their packets for packets that
- * the member offers to it, and returns them. The member then drops them, because their source is
- * its own address.
+ * The holder serves a member's own clients too, but it does not balance them, and must keep a
+ * record of each connection (relay.bpf.c). So they go there only while the member has no agent to
+ * keep its list of backends up to date.
  */
 function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan): boolean {
   return relay.leads || (!isRetired && backends.length > 0);

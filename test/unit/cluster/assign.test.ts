@@ -351,7 +351,8 @@ test('a NIC that carries only pools does not count against the relay', () => {
     const restored = decodeState(encodeState({ ...state, members }));
     return restored.spec.frontends.map((frontend) => frontendDuty(frontend, restored).relay);
   };
-  assert.deepEqual(relayWith({ poolMacs: [second] }), [{ macs: [own], awaited: [] }]);
+  const hosts = [{ address: '10.0.0.11', macs: [own] }];
+  assert.deepEqual(relayWith({ poolMacs: [second] }), [{ macs: [own], hosts, awaited: [] }]);
   assert.match(JSON.stringify(relayWith({ poolMacs: [own, second] })), /n1 cannot relay/);
   assert.deepEqual(relayWith({}), [{ problem: 'n1 has several NICs on the VIP networks' }]);
 });

@@ -1,7 +1,8 @@
 /** Which backends a kernel plan contains, and their forwarding modes. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { planOf, type RelayView, relayPlanOf } from '../../../src/lb/kernel/plans.ts';
+import { planOf } from '../../../src/lb/kernel/plans.ts';
+import { type RelayView, relayPlanOf } from '../../../src/lb/kernel/relay-members.ts';
 import type { DesiredBackend, RelayMember } from '../../../src/lb/ports.ts';
 import type { BackendReport, FrontendReport } from '../../../src/lb/worker/protocol.ts';
 import { frontendOf } from './world.ts';
@@ -109,4 +110,17 @@ test('relayPlanOf() tries a host last until its relay has passed the self-test',
       [true, false],
     ],
   );
+});
+
+test('relayPlanOf() keeps a member whose backend fails the check in reserve', () => {
+  const offers = (...states: readonly BackendReport['state'][]): readonly string[] =>
+    relayMembers(BACKENDS, { plan: planOf(FRONTEND, report(...states), undefined) }).map(
+      ({ fresh, isReserve, alive, isLast }) => {
+        assert.ok(alive && isLast !== true, 'its established connections keep their route');
+        return fresh ? 'in turn' : isReserve ? 'in reserve' : 'never';
+      },
+    );
+
+  assert.deepEqual(offers('up', 'up', 'down'), ['in turn', 'in turn', 'in reserve']);
+  assert.deepEqual(offers('down', 'degraded', 'down'), ['never', 'in turn', 'in reserve']);
 });
