@@ -18,7 +18,7 @@ import type {
 } from './ports.ts';
 import { preferenceInWords } from './preference.ts';
 import type { Tally } from './tally.ts';
-import type { FrontendReport } from './worker/protocol.ts';
+import type { BackendReport, FrontendReport } from './worker/protocol.ts';
 
 export interface FrontendState {
   readonly frontend: DesiredFrontend;
@@ -105,7 +105,9 @@ function whyUnserved(state: FrontendState): string | null {
   if (report === undefined) return absence;
   // The proxy counts as serving if a backend is, even while it does not listen yet. Until it does,
   // the frontend's previous kernel path serves the clients.
-  return isKernel(dataPath) || report.backends.some(isServing) ? null : REFUSED;
+  const isUsed = (backend: BackendReport): boolean =>
+    isServing(backend) || backend.lastResort === true;
+  return isKernel(dataPath) || report.backends.some(isUsed) ? null : REFUSED;
 }
 
 export function isServing({ state, standby }: BackendView): boolean {

@@ -272,6 +272,8 @@ export interface HealthState {
   readonly bypassed?: boolean;
   /** A backup that is not needed now. */
   readonly standby?: boolean;
+  /** It is `down`, but usable all the same (last-resort.ts). */
+  readonly lastResort?: boolean;
   /** Clients may reject its certificate. */
   readonly badCertificate?: boolean;
   /** Its established connections are to be reset. */

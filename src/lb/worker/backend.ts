@@ -78,7 +78,7 @@ export function memberOf({ desired, health }: Backend): Member {
 
 export function viewOf(backend: Backend): BackendReport {
   const { failingChecks = [], tier, cannotProbe, certificate } = backend.health;
-  const { bypassed, resetting, standby, badCertificate } = backend.healthState;
+  const { bypassed, resetting, standby, badCertificate, lastResort } = backend.healthState;
   return {
     name: backend.name,
     address: backend.address,
@@ -100,6 +100,7 @@ export function viewOf(backend: Backend): BackendReport {
     ...(certificate && { certExpires: certificate.expires }),
     ...(bypassed === true && { bypassed }),
     ...(standby === true && { standby }),
+    ...(lastResort === true && { lastResort }),
     ...(resetting === true && { resetting }),
   };
 }

@@ -35,6 +35,7 @@ import {
   type Thresholds,
   unlessSame,
 } from '../health/health.ts';
+import { withLastResort } from '../health/last-resort.ts';
 import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
@@ -294,7 +295,8 @@ export class Frontend {
       this.#gracePeriods.update(members, this.#desired.healthCheck.intervalMs);
     } else this.#gracePeriods.stop();
     const { address, port, proxyProtocol: version, allBackups = false } = this.#desired;
-    const judged = withStandby(all, healthStates(all.map(memberOf)), allBackups);
+    const states = withLastResort(all, healthStates(all.map(memberOf)), this.#desired.healthCheck);
+    const judged = withStandby(all, states, allBackups);
     for (const [index, backend] of all.entries()) {
       this.#setHealthState(backend, defined(judged[index], 'the standing of a backend'));
     }

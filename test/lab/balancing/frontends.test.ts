@@ -41,7 +41,7 @@ test('init --frontend 9345:tcp serves that port on the VIP too', async () => {
 const askTwelveTimes = `for (let count = 0; count < 12; count++)
   console.log(String(await require('node:net').connect(9345, process.argv[1]).toArray()))`;
 
-test('with --for rke2, joins reach only servers whose API server runs', async () => {
+test('with --for rke2, joins prefer the servers whose API server runs', async () => {
   await using lab = await createLab({ hosts: 2 });
   const [first, joining] = [lab.host('n1'), lab.host('n2')];
   const [firstSupervisor] = [first, joining].map((host) => {
@@ -50,8 +50,10 @@ test('with --for rke2, joins reach only servers whose API server runs', async ()
     return host.spawn([process.execPath, '-e', serve], { log: 'supervisor' });
   });
   // RKE2's API servers refuse anonymous requests.
+  const apiServers: ApiServer[] = [];
   const startApiServer = async (host: Host): Promise<void> => {
-    for (const server of await ApiServer.startAll([host], 6443)) await server.setMode(401);
+    apiServers.push(...(await ApiServer.startAll([host], 6443)));
+    await apiServers.at(-1)?.setMode(401);
   };
   await startApiServer(first);
   const cluster = await Cluster.initialise(lab, first, ['--for', 'rke2']);
@@ -72,6 +74,13 @@ test('with --for rke2, joins reach only servers whose API server runs', async ()
 
   await startApiServer(joining);
   await untilEqual('both servers to get joins', () => reached(lab.client), ['n1', 'n2']);
+
+  // RKE2's agents need the supervisor to start, also while no API server runs.
+  await Promise.all(apiServers.map((server) => server.setMode('refuse')));
+  await untilEqual('both API servers to be down', states, ['down', 'down']);
+  await untilEqual('both supervisors to serve', () => reached(lab.client), ['n1', 'n2']);
+  await Promise.all(apiServers.map((server) => server.setMode(401)));
+  await untilEqual('both API servers to be up', states, ['up', 'up']);
 
   // `systemctl stop rke2-server` closes port 9345, and leaves the API server's pod running.
   await firstSupervisor?.stop();
