@@ -24,6 +24,8 @@ export interface Contender {
   handOver(holder: Host): Promise<void>;
   /** Takes the host out of service as its manual says, does the work, and puts the host back. */
   maintain(host: Host, work: () => Promise<void>): Promise<void>;
+  /** Stops the contender's programs on the host, as systemd does. */
+  stop(host: Host): Promise<void>;
   /** Sends SIGKILL, and resolves after the restarts that each unit would make. */
   kill(host: Host): Promise<void>;
   /** Removes the kernel state that a power loss would. */
@@ -72,6 +74,10 @@ export async function holdfast(lab: Lab): Promise<Contender> {
       const outcome = await maintained;
       if (outcome.code !== 0) throw new Error(failure(outcome));
       for (const file of [begun, done]) rmSync(file);
+    },
+    async stop(host) {
+      await host.stopAgent();
+      await host.must(['cleanup']);
     },
     async kill(host) {
       await host.killAgent();
@@ -125,6 +131,9 @@ export function keepalivedAndHaproxy(lab: Lab): Contender {
       await lasting(LEAVING_SECONDS * 1_000);
       await work();
       await this.start(host);
+    },
+    async stop(host) {
+      for (const daemons of [vrrp, proxies]) await daemons.get(host)?.stop();
     },
     async kill(host) {
       for (const daemons of [vrrp, proxies]) daemons.get(host)?.signalGroup('SIGKILL');

@@ -10,11 +10,14 @@ const DRAINING_MS = 1_000;
 /** Until the next one listens. */
 const ABSENT_MS = 1_000;
 const SILENCE_MS = 2_000;
+/** How long a server lacks etcd, or a host hangs. Health checks notice either much sooner. */
+const LASTING_MS = 15_000;
 
 export class ControlPlane {
   readonly lab: Lab;
   readonly #servers = new Map<Host, ApiServer>();
   #ends: ServerEnd[] = [];
+  #unready: ServerEnd[] = [];
   #without: Host | null = null;
 
   private constructor(lab: Lab) {
@@ -32,6 +35,28 @@ export class ControlPlane {
     const ends = this.#ends;
     this.#ends = [];
     return ends;
+  }
+
+  /** The periods since the last call in which a server had no etcd. */
+  takeUnready(): readonly ServerEnd[] {
+    return this.#unready.splice(0);
+  }
+
+  /** The server fails its readiness check for a while, but keeps its port open. */
+  async loseEtcd(host: Host): Promise<void> {
+    const server = this.#server(host);
+    await this.#noteEnd(host, () => server.setMode('etcd-down'));
+    const from = monotonicMs();
+    await lasting(LASTING_MS);
+    this.#unready.push({ server: host.name, from, to: monotonicMs() });
+    await server.setMode('ok');
+  }
+
+  /** For a while, only the host's kernel runs. */
+  async hang(host: Host): Promise<void> {
+    await this.#noteEnd(host, async () => host.signalAll('SIGSTOP'));
+    await lasting(LASTING_MS);
+    host.signalAll('SIGCONT');
   }
 
   /** As with Kubernetes defaults, readiness fails and the port closes at the same moment. */

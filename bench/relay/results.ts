@@ -17,6 +17,7 @@ export function row(it: Result): readonly string[] {
     `${it.refused} of ${it.attempts}${reasons}`,
     `${it.waited}`,
     duration(it.longestWaitMs),
+    duration(it.troubleMs),
     duration(it.gapMs),
     it.resetMs > 0 ? duration(it.resetMs) : '',
   ];
@@ -25,7 +26,8 @@ export function row(it: Result): readonly string[] {
 export function figures(results: readonly Result[]): string {
   const head = [
     ...['what happens', 'who', 'lasting ones lost', 'new ones refused'],
-    ...[`waited over ${WAIT_MS} ms`, 'longest wait', 'nobody answered', 'last reset'],
+    ...[`waited over ${WAIT_MS} ms`, 'longest wait', 'refused or late until'],
+    ...['nobody answered', 'last reset'],
   ];
   return table([head, ...results.map(row)]);
 }

@@ -21,6 +21,10 @@ export interface Story {
 /** The pause between restarts, in which health checks see a server return. */
 const PAUSE_MS = 4_000;
 
+function otherThan({ lab }: ControlPlane, holder: Host): Host {
+  return lab.host(holder.name === 'n1' ? 'n2' : 'n1');
+}
+
 export const stories: readonly Story[] = [
   // The baseline: the load without a fault.
   { name: 'nothing', isDetail: true, play: () => lasting(0) },
@@ -31,7 +35,19 @@ export const stories: readonly Story[] = [
   {
     name: 'another host silent for 2 s',
     isDetail: true,
-    play: ({ plane, holder }) => plane.silence(plane.lab.host(holder.name === 'n1' ? 'n2' : 'n1')),
+    play: ({ plane, holder }) => plane.silence(otherThan(plane, holder)),
+  },
+  {
+    name: 'another host has no balancer and no etcd',
+    async play({ plane, contender, holder }) {
+      const host = otherThan(plane, holder);
+      await contender.stop(host);
+      await plane.loseEtcd(host);
+    },
+  },
+  {
+    name: 'another host hangs',
+    play: ({ plane, holder }) => plane.hang(otherThan(plane, holder)),
   },
   {
     name: 'API server restarted',

@@ -40,7 +40,8 @@ export async function takeTurn(
   const faultAt = monotonicMs();
   await story.play({ plane, contender, holder });
   await lasting(AFTERMATH_MS);
-  const verdict = judge(await clients.account(), { faultAt, ends: plane.takeEnds() });
+  const faults = { faultAt, ends: plane.takeEnds(), unready: plane.takeUnready() };
+  const verdict = judge(await clients.account(), faults);
   await repair(plane, contenders, holder);
   return verdict;
 }
@@ -54,7 +55,9 @@ async function repair(
     for (const contender of contenders) await contender.loseKernelState(host);
     await plane.boot(host);
   }
-  for (const contender of contenders) await contender.start(host);
+  for (const contender of contenders) {
+    for (const each of plane.lab.hosts) await contender.start(each);
+  }
   // After two hosts had the address, the client may have cached the one that yielded.
   await must(['ip', '-n', plane.lab.client.namespace, 'neigh', 'flush', 'all']);
 }

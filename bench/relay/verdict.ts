@@ -20,6 +20,8 @@ export interface Verdict {
   /** New connections that were answered later than {@link WAIT_MS}. */
   readonly waited: number;
   readonly longestWaitMs: number;
+  /** From the fault until the last new connection began that was refused or late. */
+  readonly troubleMs: number;
   /** The longest time without an answer to a new connection. */
   readonly gapMs: number;
   /** From a server's end until the last of its long-lived connections has ended; 0 without any. */
@@ -29,11 +31,22 @@ export interface Verdict {
 /** Linux sends a packet again after 200 ms at the soonest, a connection's first one after 1 s. */
 export const WAIT_MS = 200;
 
+export interface Faults {
+  readonly faultAt: number;
+  readonly ends: readonly ServerEnd[];
+  /** The periods in which a server had no etcd. Its stand-in answers, but a real one would fail. */
+  readonly unready?: readonly ServerEnd[];
+}
+
 export function judge(
   { attempts, streamEnds }: ClientsReport,
-  { faultAt, ends }: { readonly faultAt: number; readonly ends: readonly ServerEnd[] },
+  { faultAt, ends, unready = [] }: Faults,
 ): Verdict {
-  const felt = attempts.filter(({ at }) => at >= faultAt);
+  const isUnready = ({ server, started }: Attempt): boolean =>
+    unready.some((it) => it.server === server && started > it.from && started < it.to);
+  const felt = attempts
+    .filter(({ at }) => at >= faultAt)
+    .map((each) => (isUnready(each) ? { ...each, server: null, reason: 'no etcd' } : each));
   const answered = felt.filter(({ server }) => server !== null);
   const refused = felt.filter((each) => each.server === null && !wasUnderWay(each, ends));
   const waits = answered.map(({ started, at }) => at - started);
@@ -43,6 +56,8 @@ export function judge(
     );
     return cause === undefined ? [] : at - cause.from;
   });
+  const late = answered.filter(({ started, at }) => at - started > WAIT_MS);
+  const troubleEnd = [...refused, ...late].reduce((at, it) => Math.max(at, it.started), faultAt);
   const times = answered.map(({ at }) => at);
   return {
     lostStreams: streamEnds.length - resetDelays.length,
@@ -50,7 +65,8 @@ export function judge(
     attempts: felt.length,
     refused: refused.length,
     reasons: [...new Set(refused.map(({ reason = '' }) => reason))],
-    waited: waits.filter((each) => each > WAIT_MS).length,
+    waited: late.length,
+    troubleMs: troubleEnd - faultAt,
     longestWaitMs: waits.reduce((longest, each) => Math.max(longest, each), 0),
     gapMs: longestGap(times, { from: faultAt, to: Math.max(faultAt, ...times) }).lengthMs,
   };
