@@ -100,6 +100,9 @@ const PROBING = { hold: null, reason: 'probing for address conflicts' };
  * - When {@link take} returns, no forbidden VIP is held. The controller of the exclusive VIPs then
  *   holds VIPs only if the duty has the lease, and only under the duty's term.
  * - After {@link retire}, nothing is held.
+ *
+ * The invariants end when the kernel refuses to withdraw a VIP. A call then throws `vip-stuck`, and
+ * the agent exits with the address still on the host, behind its fence.
  */
 export class LocalVips implements VipHolder {
   readonly #deps: LocalVipsDeps;
