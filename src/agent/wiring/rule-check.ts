@@ -5,7 +5,7 @@
 import { describeError, OperatingError } from '../../base/errors.ts';
 import { tableExists } from '../../linux/nftables/nft.ts';
 import { currentRuleset } from '../../linux/nftables/nft-monitor.ts';
-import { removeUnusedTables } from '../../linux/nftables/unused-tables.ts';
+import { restoreWatchedTables } from '../../linux/nftables/watched-tables.ts';
 import type { Components } from './components.ts';
 
 export function checkRules(c: Components): void {
@@ -37,7 +37,7 @@ function replaceSavedTables(c: Components): boolean {
   if (c.deps.config.role === 'witness' || c.nft.fault !== null) return false;
   const warn = (error: unknown): void =>
     c.deps.log.warn('agent.cleanup-failed', { why: describeError(error) });
-  removeUnusedTables().catch(warn);
+  restoreWatchedTables().catch(warn);
   try {
     return replaceSavedFence(c);
   } catch (error) {

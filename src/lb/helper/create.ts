@@ -8,7 +8,7 @@ import { IPVS_TABLE } from '../../linux/ipvs/rules.ts';
 import { turnOnSettings } from '../../linux/ipvs/settings.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
 import { FORWARD_TABLE, familyOf } from '../../linux/nftables/forwarding-rules.ts';
-import { markUnused, markUsed } from '../../linux/nftables/unused-tables.ts';
+import { unwatchTable, watchTable } from '../../linux/nftables/watched-tables.ts';
 import { RELAY_TABLE, relayTable } from '../../linux/relay/rules.ts';
 import { entryPath } from '../../process/entries.ts';
 import { processHost } from '../../process/process-host.ts';
@@ -41,12 +41,11 @@ export function createTableForwarder(
     },
     onPlans: (plans) => {
       // A firewall reload can bring back an outdated copy of a table. While a table is in use, the
-      // load balancer notices that. A table that is marked as unused is watched and rewritten by
-      // linux/nftables/unused-tables.ts instead. The relay's table is always marked as unused,
-      // because it keeps plans for open connections after its last frontend has left the relay,
-      // when the load balancer no longer checks it.
-      if (plans.length > 0 && table !== 'relay') markUsed('inet', TABLES[table]);
-      else markUnused('inet', TABLES[table], () => forwarder.set(plans));
+      // load balancer notices that. Otherwise linux/nftables/watched-tables.ts must watch it. The
+      // relay's table is always watched, because it keeps plans for open connections after its last
+      // frontend has left the relay, when the load balancer no longer checks it.
+      if (plans.length > 0 && table !== 'relay') unwatchTable('inet', TABLES[table]);
+      else watchTable('inet', TABLES[table], () => forwarder.set(plans));
     },
   });
   return forwarder;

@@ -7,7 +7,7 @@ import { serial } from '../../base/serial.ts';
 import { type NftFamily, nft, tableExists } from './nft.ts';
 import { deleteTableLater } from './removal.ts';
 import { TableCheck } from './table-check.ts';
-import { markUnused, markUsed } from './unused-tables.ts';
+import { unwatchTable, watchTable } from './watched-tables.ts';
 
 export interface TableScript {
   /** The nft script that replaces the table. */
@@ -35,8 +35,8 @@ export function keepTable(
   const check = new TableCheck(family, name);
   const isInstalled = ({ text }: TableScript): boolean => text === written && check.verify();
   const keep: TableKeeper = (script) => {
-    if (script === null) markUnused(family, name, () => keep(null));
-    else markUsed(family, name);
+    if (script === null) watchTable(family, name, () => keep(null));
+    else unwatchTable(family, name);
     return inTurn(async () => {
       if (script === null ? !tableExists(family, name) : isInstalled(script)) return;
       written = null;

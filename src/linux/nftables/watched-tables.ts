@@ -1,6 +1,5 @@
 /**
- * Removes tables of ours that a saved ruleset has brought back although this agent does not use
- * them.
+ * Undoes what a saved ruleset has done to those of our tables that no other code checks.
  *
  * Suppose that an operator saves the ruleset while a frontend uses `nftables`, switches the
  * frontend to `proxy`, and later reloads the firewall. The forwarding table is back, and would send
@@ -8,44 +7,40 @@
  * that installs it, does not notice, because a writer checks its table only while it has rules to
  * install.
  *
- * A writer therefore calls {@link markUnused} when it has no use for its table, and only such
- * tables are removed here. A table that no writer has reported may have been left by the previous
- * agent for this agent to take over.
+ * A writer therefore calls {@link watchTable} when it stops checking its table. Other tables are
+ * left alone, because the previous agent may have left one for this agent to take over.
  */
 import { type NftFamily, tableExists } from './nft.ts';
 
-interface UnusedTable {
+interface WatchedTable {
   readonly family: NftFamily;
   readonly name: string;
-  readonly remove: () => unknown;
+  readonly restore: () => unknown;
 }
 
 /** By family and name. */
-const unused = new Map<string, UnusedTable>();
+const watched = new Map<string, WatchedTable>();
 
 /**
- * Records that the writer has no use for this table.
+ * Has this table restored whenever it exists after another program has changed the ruleset.
  *
- * @param remove removes the table's rules if they come back. It must queue behind the writer's
- *   other changes.
+ * @param restore makes the table what the writer wants it to be, which is usually empty or absent.
+ *   It must queue behind the writer's other changes.
  */
-export function markUnused(family: NftFamily, name: string, remove: () => unknown): void {
-  unused.set(`${family} ${name}`, { family, name, remove });
+export function watchTable(family: NftFamily, name: string, restore: () => unknown): void {
+  watched.set(`${family} ${name}`, { family, name, restore });
 }
 
 /**
- * Records that the table is in use again. The writer must call this before it begins to install
- * rules, or they could be removed as a saved copy.
+ * Records that the writer checks the table itself again. The writer must call this before it begins
+ * to install rules, or they could be removed as a saved copy.
  */
-export function markUsed(family: NftFamily, name: string): void {
-  unused.delete(`${family} ${name}`);
+export function unwatchTable(family: NftFamily, name: string): void {
+  watched.delete(`${family} ${name}`);
 }
 
-/**
- * Removes those of the unused tables that exist. Call it after another program has changed the
- * ruleset.
- */
-export async function removeUnusedTables(): Promise<void> {
-  const present = [...unused.values()].filter(({ family, name }) => tableExists(family, name));
-  await Promise.all(present.map(async ({ remove }) => remove()));
+/** Call after another program has changed the ruleset. */
+export async function restoreWatchedTables(): Promise<void> {
+  const present = [...watched.values()].filter(({ family, name }) => tableExists(family, name));
+  await Promise.all(present.map(async ({ restore }) => restore()));
 }

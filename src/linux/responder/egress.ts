@@ -20,7 +20,7 @@ import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../
 import { isNftFault } from '../nftables/nft-errors.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import { TableCheck } from '../nftables/table-check.ts';
-import { markUnused, markUsed } from '../nftables/unused-tables.ts';
+import { unwatchTable, watchTable } from '../nftables/watched-tables.ts';
 import { rawNow } from '../process/clock.ts';
 import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
@@ -57,7 +57,7 @@ const MAX_LAST_SWEEPS = 5;
 export function removeEgress(known: Iterable<string> = []): string[] {
   const addresses = new Set([...known, ...vipsInTable()]);
   const removed = deleteTable('inet', EGRESS_TABLE);
-  markUnused('inet', EGRESS_TABLE, removeEgress);
+  watchTable('inet', EGRESS_TABLE, removeEgress);
   endMatchingSync(querySocket(), addresses, uncoveredFlows(addresses, []));
   return removed;
 }
@@ -123,7 +123,7 @@ export class NftEgress implements EgressTable {
   inherit(): void {
     for (const address of vipsInTable()) this.#translated.add(address);
     if (this.#translated.size === 0) return;
-    markUsed('inet', EGRESS_TABLE);
+    unwatchTable('inet', EGRESS_TABLE);
     this.#written = null;
   }
 
@@ -162,7 +162,7 @@ export class NftEgress implements EgressTable {
     const rules = this.#wanted.filter(({ address }) => addresses.has(address));
     const dropped = this.#translated.difference(addresses);
     this.#running?.abort();
-    if (rules.length > 0) markUsed('inet', EGRESS_TABLE);
+    if (rules.length > 0) unwatchTable('inet', EGRESS_TABLE);
     if (rules.length > 0 && tryNft(egressScript(rules).text)) {
       this.#ports.setReplies(vipsOf(rules));
       endMatchingSync(querySocket(), this.#translated, uncoveredFlows(this.#translated, rules));
@@ -225,7 +225,7 @@ export class NftEgress implements EgressTable {
   async #write(rules: readonly EgressRule[], signal: AbortSignal): Promise<void> {
     const vips = vipsOf(rules);
     const beganAt = rawNow();
-    if (rules.length > 0) markUsed('inet', EGRESS_TABLE);
+    if (rules.length > 0) unwatchTable('inet', EGRESS_TABLE);
     for (const address of vips) {
       this.#translated.add(address);
       this.#sweepAt.delete(address);
@@ -248,7 +248,7 @@ export class NftEgress implements EgressTable {
     signal.throwIfAborted();
     this.#written = rules;
     this.#check.expect(ruleCount);
-    if (rules.length === 0) markUnused('inet', EGRESS_TABLE, removeEgress);
+    if (rules.length === 0) watchTable('inet', EGRESS_TABLE, removeEgress);
     this.#openPorts();
     if (isOutdated === null) return;
     this.#conntrack ??= new Conntrack();
