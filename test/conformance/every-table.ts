@@ -11,7 +11,7 @@ import { ipvsElements } from '../../src/linux/ipvs/rules.ts';
 import { ipvsTransactions } from '../../src/linux/ipvs/transactions.ts';
 import { WeakHostRule } from '../../src/linux/nftables/arp-rule.ts';
 import { catchVips } from '../../src/linux/nftables/caught-vips.ts';
-import type { Layout } from '../../src/linux/nftables/fence-contents.ts';
+import type { Layout } from '../../src/linux/nftables/fence-layout.ts';
 import { FenceTables } from '../../src/linux/nftables/fence-tables.ts';
 import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { forwardTable } from '../../src/linux/nftables/forwarding-rules.ts';

@@ -3,22 +3,10 @@
  * its old rules before new ones are written. A *guard* is a chain on an interface that drops the
  * VIPs' frames while there is no lease. Pure.
  */
-import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
-import type { Relayed } from '../fence/host-fence.ts';
+import type { Layout } from './fence-layout.ts';
 import { linksOf, TARGETS_CHAIN } from './fence-rules.ts';
 import { listedOf, removeFromSets } from './fence-sets.ts';
-
-/** The inputs of the fence's rules. */
-export interface Layout {
-  readonly places: readonly VipPlacement[];
-  /**
-   * The names and indexes of the interfaces in `places`. The index matters, because an interface
-   * that was recreated under the same name has lost its rules.
-   */
-  readonly links: string;
-  readonly relayed: Relayed;
-}
 
 export class TableContents {
   readonly #table: string;

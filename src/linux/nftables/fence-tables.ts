@@ -16,7 +16,8 @@ import type { Direction } from '../bpf/fence-program.ts';
 import { NFT_FENCE_FAMILIES, removeNftFence } from '../fence/fence-removal.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
-import { type Layout, TableContents } from './fence-contents.ts';
+import { TableContents } from './fence-contents.ts';
+import type { Layout } from './fence-layout.ts';
 import {
   fenceRules,
   guardChains,

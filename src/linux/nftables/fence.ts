@@ -17,18 +17,26 @@
 
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { sameData } from '../../base/same-data.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { fencedLinks, removeFence } from '../fence/fence-removal.ts';
-import { type Gap, gapOf } from '../fence/guard-gap.ts';
+import type { Gap } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { Errno, unless } from '../libc.ts';
 import { hasAnyAddress, listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';
-import type { Layout } from './fence-contents.ts';
+import { nftFenceGaps } from './fence-gaps.ts';
+import {
+  keyOf,
+  type Layout,
+  layoutOf,
+  linksKey,
+  placeKeys,
+  relaysMore,
+  sameRules,
+} from './fence-layout.ts';
 import { FenceRenewals } from './fence-renewals.ts';
 import { linksOf, SET } from './fence-rules.ts';
 import { FenceTables } from './fence-tables.ts';
@@ -310,25 +318,13 @@ export class NftFence implements HostFence {
   }
 
   gaps(): readonly Gap[] {
-    const gaps = [...(this.#weakHost?.gaps() ?? [])];
-    if (this.#failure !== null) {
-      const follows = 'the nftables fence could not be changed';
-      const remedy = 'it is retried automatically; if this persists, check `nft list ruleset`';
-      return [gapOf('fence-nft', follows, this.#failure.error, remedy), ...gaps];
-    }
-    if (!this.#guards || this.#build?.kind === 'first') return gaps;
-    if (!this.#beside && !this.#tables.hasTableOwner) {
-      const follows = '`nft flush ruleset` would leave the VIPs without a fence';
-      const why = 'process-owned nftables tables are unavailable';
-      gaps.unshift(gapOf('fence-nft', follows, why, 'use Linux 5.12 and nftables 0.9.9 or newer'));
-    }
-    if (!this.intact()) {
-      const why = 'another process removed its table or rules';
-      const remedy =
-        'it is restored automatically; if this persists, check what runs `nft flush ruleset`';
-      gaps.unshift(gapOf('fence-nft', 'the nftables fence is not installed', why, remedy));
-    }
-    return gaps;
+    const isExpected = this.#guards && this.#build?.kind !== 'first';
+    const own = nftFenceGaps({
+      failure: this.#failure,
+      isMissing: isExpected && !this.intact(),
+      isFlushable: isExpected && !this.#beside && !this.#tables.hasTableOwner,
+    });
+    return [...own, ...(this.#weakHost?.gaps() ?? [])];
   }
 
   /** Whether renewal datagrams can be sent. A host firewall may block them. */
@@ -480,48 +476,4 @@ export class NftFence implements HostFence {
     });
     this.#swept = true;
   }
-}
-
-function layoutOf(
-  places: readonly VipPlacement[],
-  indexOf: ReadonlyMap<string, number>,
-  relayed: Relayed,
-): Layout {
-  const names = linksOf(places);
-  for (const name of names.filter((each) => !indexOf.has(each))) {
-    throw new OperatingError({
-      code: 'interface-missing',
-      message: `interface ${name} does not exist`,
-      facts: { interface: name },
-    });
-  }
-  return { places, links: linksKey(names, indexOf), relayed };
-}
-
-function linksKey(names: readonly string[], indexOf: ReadonlyMap<string, number>): string {
-  return JSON.stringify(names.map((name) => [name, indexOf.get(name)]));
-}
-
-function sameRules(left: Layout, right: Layout): boolean {
-  if (left.links !== right.links || !sameData(left.places, right.places)) return false;
-  return left.relayed === right.relayed || sameMembers(left.relayed.vips, right.relayed.vips);
-}
-
-function relaysMore(layout: Layout, before: Layout): boolean {
-  return !layout.relayed.vips.isSubsetOf(before.relayed.vips);
-}
-
-function placeKeys(
-  places: readonly VipPlacement[],
-  indexOf: ReadonlyMap<string, number>,
-): ReadonlyMap<string, readonly string[]> {
-  const keys = new Map<string, string[]>();
-  for (const place of places) {
-    keys.set(place.address, [...(keys.get(place.address) ?? []), keyOf(place, indexOf)]);
-  }
-  return keys;
-}
-
-function keyOf(place: VipPlacement, indexOf: ReadonlyMap<string, number>): string {
-  return `${place.address} ${place.interface} ${indexOf.get(place.interface)}`;
 }
