@@ -180,7 +180,7 @@ other-load-balancer: >-
 spread-not-applied: >-
   Yes. The Service is served, but by its holder alone.
 service-ports-closed: >-
-  Only if no client needs the ports that the finding names. The Service's first 1,024 ports work.
+  Only if no client needs the ports that the finding names. The Service's first 1,024 ports work, and so do the others on a holder with `filterServicePorts: false`.
 node-ambiguous: >-
   Yes, unless `status` also reports [`service-no-holder`](#service-no-holder). Once exactly one of the Nodes is ready, Holdfast uses that one.
 kube-proxy-pod-range: >-

@@ -112,8 +112,8 @@ export const serviceCodes = {
     scope: 'host',
     sharedBy: 'any',
     meaning:
-      "kube-proxy takes a network's clients for pods. It is `advice` unless a `Local` Service " +
-      'has pods on other nodes than its holder.',
+      "The pod range of kube-proxy includes the clients' network. It is `advice` unless a " +
+      '`Local` Service has pods on other nodes than its holder.',
     remedy: anywhere(
       "in kube-proxy's configuration, narrow clusterCIDR to the pods' addresses, or set " +
         'detectLocalMode to InterfaceNamePrefix and detectLocal.interfaceNamePrefix to the ' +

@@ -5,8 +5,6 @@ import { canonicalSubnet } from '../../base/subnet.ts';
 
 export const redirectAnnotation = 'holdfast/redirect-dead-pods';
 
-/** Kubernetes does not limit the ports of a Service, and the controller keeps these summaries. */
-const MAX_PORTS = 1_024;
 const webPorts: readonly number[] = [80, 443];
 /**
  * A pod name that ends in a number (`ordinal`) suggests a StatefulSet, whose pods are not
@@ -108,7 +106,6 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
     vips: ips(ingress.map(({ ip = '' }) => ip)),
     externalIps: ips(spec.externalIPs),
     ports: (spec.ports ?? [])
-      .slice(0, MAX_PORTS)
       .filter(({ protocol }) => protocol !== 'SCTP' && clusterIps.length > 0)
       .map(({ name = '', protocol = 'TCP', port, nodePort }) => {
         return { name, protocol: protocol.toLowerCase(), port, ...(nodePort && { nodePort }) };

@@ -39,7 +39,7 @@ import { ResourceSync } from './resources.ts';
 import { summarizeService } from './service.ts';
 import { honoringRetryAfter } from './throttled-api.ts';
 import { sliceResource, summarizeNode, summarizeSlice } from './topology.ts';
-import { trimService } from './trim.ts';
+import { trimService, withFirstPorts } from './trim.ts';
 
 const PROBE_MS: Millis = 5_000;
 const MIN_PAUSE_MS: Millis = 25;
@@ -225,7 +225,7 @@ export class Controller {
         path: servicesPath,
         trim: trimService,
         summarize: (service: V1Service) => summarizeService(service, config().connection),
-        onObject: (uid, service) => feed.noteService(uid, service),
+        onObject: (uid, service) => feed.noteService(uid, service && withFirstPorts(service)),
       });
       const nodes = await mirror(api, { path: '/api/v1/nodes', summarize: summarizeNode });
       const slices = await mirror(api, {

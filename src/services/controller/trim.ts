@@ -8,7 +8,7 @@ import { MAX_PORTS_PER_ADDRESS } from './service.ts';
 const MAX_ENTRIES = 256;
 const MAX_CHARS = 253;
 
-/** Leaves the ports, so that the excess ones can be named. Each summary cuts that list itself. */
+/** Leaves all ports, so that `summarizeService` can name the excess ones before it drops them. */
 export function trimService({ metadata = {}, spec = {}, status }: V1Service): void {
   if (metadata.labels) metadata.labels = firstEntries(metadata.labels);
   if (spec.selector) spec.selector = firstEntries(spec.selector);
@@ -17,8 +17,14 @@ export function trimService({ metadata = {}, spec = {}, status }: V1Service): vo
   status?.loadBalancer?.ingress?.splice(MAX_ENTRIES);
 }
 
+/** A copy of the Service with no more ports than an address admits. */
+export function withFirstPorts(service: V1Service): V1Service {
+  const ports = service.spec?.ports?.slice(0, MAX_PORTS_PER_ADDRESS) ?? [];
+  return { ...service, spec: { ...service.spec, ports } };
+}
+
 export function trimSlice({ endpoints, ports }: V1EndpointSlice): void {
-  ports?.splice(MAX_PORTS_PER_ADDRESS + 1);
+  ports?.splice(MAX_PORTS_PER_ADDRESS);
   for (const { targetRef } of endpoints ?? []) {
     if (targetRef?.name) targetRef.name = firstChars(targetRef.name);
     if (targetRef?.uid) targetRef.uid = firstChars(targetRef.uid);

@@ -3,10 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Service } from '@kubernetes/client-node';
 import { ClusterApi } from '../../../src/migration/cli/kubernetes/api.ts';
-import { serviceSummary } from '../../../src/services/avoidance/summaries.ts';
 import { TooLargeError } from '../../../src/services/controller/client.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
-import { trimService } from '../../../src/services/controller/trim.ts';
+import { trimService, withFirstPorts } from '../../../src/services/controller/trim.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
 /** Lists objects of these sizes, as a migration does. */
@@ -50,6 +49,5 @@ test('the summary of a huge Service is small, and still reports its ports', () =
   assert.ok(JSON.stringify(summary).length < 64 * 1024);
   assert.equal(summary?.invalid, 'an address has at most 1024 ports');
   assert.equal(summary?.excessPorts, '1024-19999/tcp');
-  service.spec = { ...service.spec, clusterIPs: ['10.96.0.9'] };
-  assert.equal(serviceSummary(service)?.ports.length, 1_024);
+  assert.equal(withFirstPorts(service).spec?.ports?.length, 1_024);
 });
