@@ -25,6 +25,7 @@ import {
   daemonSetPath,
   findDaemonSet,
   namespaceValue,
+  refusalHint,
   refuseOtherCluster,
   refuseOtherSpeakers,
   renewalGrant,
@@ -64,7 +65,13 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
     await deleteObjects(api, [...renewalGrant(secret), ...grants, stored]);
     await startWiping(api, namespace, daemonSet, secret.name);
     const progress = (done: number, all: number): string => `resetting workers: ${done} of ${all}`;
-    const { isDone } = await untilRolledOut(context, api, { namespace, timeoutMs }, progress);
+    const { isDone, refusal } = await untilRolledOut(
+      context,
+      api,
+      { namespace, timeoutMs },
+      progress,
+    );
+    if (refusal !== null) throw notWiped(`; ${refusal}`, refusalHint);
     if (!isDone) throw notWiped(await waitingReason(api, namespace));
 
     const nodes = (await speakerPods(api, namespace)).map(({ spec }) => spec?.nodeName);
@@ -123,10 +130,13 @@ function unconfirmed({ status }: V1DaemonSet): OperatingError {
   });
 }
 
-function notWiped(reason: string): OperatingError {
+function notWiped(
+  reason: string,
+  remedy = 'start the workers that are off, or delete their Nodes',
+): OperatingError {
   return new OperatingError({
     code: 'not-ready',
     message: `not all workers are reset yet${reason}`,
-    hint: 'start the workers that are off, or delete their Nodes, and then repeat this command',
+    hint: `${remedy}, and then repeat this command`,
   });
 }

@@ -1,6 +1,6 @@
 /** What `add-speakers` and `remove-speakers` share: the objects, and waiting for a rollout. */
 
-import type { V1DaemonSet, V1Pod, V1Secret } from '@kubernetes/client-node';
+import type { CoreV1Event, V1DaemonSet, V1Pod, V1Secret } from '@kubernetes/client-node';
 import { type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { printable } from '../../base/words.ts';
@@ -32,9 +32,12 @@ export interface Rollout {
   readonly ready: number;
   readonly desired: number;
   readonly isDone: boolean;
+  /** Says why Kubernetes refuses to create a pod; null if it does not. */
+  readonly refusal: string | null;
 }
 
 export const speakerName = 'holdfast-speaker';
+export const refusalHint = 'change the admission policy or quota so that it allows these pods';
 const POLL_MS: Millis = 1_000;
 const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 
@@ -149,6 +152,9 @@ export async function refuseOtherSpeakers(
 /**
  * Waits until the DaemonSet's pods are updated and ready, or until the timeout. A failed poll is
  * repeated, because Kubernetes goes on with the rollout regardless.
+ *
+ * If Kubernetes refuses to create a pod, the reason is printed at once. The wait goes on, because a
+ * refusal can end by itself, as when an admission webhook was only restarting.
  */
 export async function untilRolledOut(
   { clock, terminal }: Context,
@@ -157,6 +163,7 @@ export async function untilRolledOut(
   progress: (done: number, desired: number) => string,
 ): Promise<Rollout> {
   const deadline = clock.now() + timeoutMs;
+  const refusals = new Set<string>();
   for (let shown = ''; ; await sleep(clock, POLL_MS)) {
     const found = await api.call<V1DaemonSet>('GET', daemonSetPath(namespace)).catch((error) => {
       if (clock.now() >= deadline) throw error;
@@ -168,11 +175,41 @@ export async function untilRolledOut(
     const updated = status?.updatedNumberScheduled ?? 0;
     const isCurrent = status?.observedGeneration === metadata?.generation;
     const isDone = isCurrent && ready === desired && updated === desired;
-    if (isDone || clock.now() >= deadline) return { ready, desired, isDone };
+    const refusal = await refusalOf(api, namespace, found);
+    if (isDone || clock.now() >= deadline) return { ready, desired, isDone, refusal };
+    if (refusal !== null && !refusals.has(refusal)) {
+      refusals.add(refusal);
+      terminal.err(`warning: ${refusal}\n`);
+    }
     const line = `${progress(Math.min(ready, updated), desired)} …\n`;
     if (isCurrent && line !== shown) terminal.err(line);
     if (isCurrent) shown = line;
   }
+}
+
+/**
+ * The reason in the DaemonSet's latest `FailedCreate` Event. Events stay for an hour, so an Event
+ * counts only while a pod is missing, and only if no pod has been created since.
+ */
+async function refusalOf(
+  api: Api,
+  namespace: string,
+  { metadata, status }: V1DaemonSet,
+): Promise<string | null> {
+  if (!status || status.currentNumberScheduled >= status.desiredNumberScheduled) return null;
+  const events = await mirror(api, {
+    path: `/api/v1/namespaces/${namespace}/events`,
+    query: { fieldSelector: `involvedObject.uid=${metadata?.uid}` },
+    summarize: (event: CoreV1Event) => event,
+  }).catch(() => null);
+  const timeOf = ({ lastTimestamp }: CoreV1Event): number => Date.parse(`${lastTimestamp}`) || 0;
+  const newestFirst = [...(events?.items.values() ?? [])].sort((a, b) => timeOf(b) - timeOf(a));
+  const failed = newestFirst.find(({ reason }) => reason === 'FailedCreate');
+  const created = newestFirst.find(({ reason }) => reason === 'SuccessfulCreate');
+  if (failed === undefined || (created && timeOf(created) > timeOf(failed))) return null;
+  // Each attempt has another random pod name, which would make the same reason look new.
+  const reason = (failed.message ?? '').replace(/^.*?Error creating: (pods "[^"]*" is )?/, '');
+  return `Kubernetes cannot create a speaker's pod: ${printable(reason, 1_000)}`;
 }
 
 export async function speakerPods(api: Api, namespace: string): Promise<V1Pod[]> {

@@ -30,6 +30,7 @@ import {
   find,
   findDaemonSet,
   namespaceValue,
+  refusalHint,
   refuseOtherCluster,
   refuseOtherSpeakers,
   renewalGrant,
@@ -101,7 +102,7 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
     const objects = render(installation({}).speakers, { namespace, values });
     for (const object of objects as readonly AccountObject[]) await apply(api, object);
 
-    const { ready, desired, isDone } = await untilRolledOut(
+    const { ready, desired, isDone, refusal } = await untilRolledOut(
       context,
       api,
       { namespace, timeoutMs },
@@ -112,10 +113,15 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
       'New workers get one by themselves. Repeat this command after an upgrade.\n';
     print(context, options, { namespace, ready, desired, tokenExpires }, text);
     if (isDone) return 0;
+    const reason = refusal === null ? await waitingReason(api, namespace) : `; ${refusal}`;
+    const logs = `kubectl -n ${namespace} logs daemonset/${speakerName}`;
     throw new OperatingError({
       code: 'not-ready',
-      message: `not all speakers are ready and updated yet${await waitingReason(api, namespace)}`,
-      hint: `Kubernetes retries; see \`kubectl -n ${namespace} logs daemonset/${speakerName}\``,
+      message: `not all speakers are ready and updated yet${reason}`,
+      hint:
+        refusal === null
+          ? `Kubernetes retries; see \`${logs}\``
+          : `${refusalHint}; Kubernetes retries with a growing delay`,
     });
   });
 }
