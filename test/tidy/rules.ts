@@ -164,6 +164,7 @@ export const rules: readonly Rule[] = [
       'cluster/state/vip-services.ts',
       'type @kubernetes/client-node',
       '@kubernetes/client-node/dist/config.js',
+      '@kubernetes/client-node/dist/exec_auth.js',
       'type node:http',
       'node:https',
       'node:util',

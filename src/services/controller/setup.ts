@@ -2,8 +2,8 @@
  * Creates and deletes the controller's ServiceAccount. This uses the operator's kubeconfig, which
  * is never stored.
  */
-import { statSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { readFileSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
 import type { V1Service, V1ServiceAccount } from '@kubernetes/client-node';
 import { bufferFromFileOrString, KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
@@ -19,6 +19,7 @@ import {
   requestToken,
 } from './account.ts';
 import { type Api, ApiError, Client, type Target } from './client.ts';
+import { credentialPlugin } from './credential-plugin.ts';
 import { releaseAllHolds } from './drain-hold.ts';
 import { mirror } from './reflector.ts';
 
@@ -164,7 +165,48 @@ export async function loadKubeconfig(
   if (skipTLSVerify || !server.startsWith('https://')) {
     throw invalid('it does not verify the TLS certificate of the API server');
   }
-  return { config, target: { server, serverName, caCertificate } };
+  const target = { server, serverName, caCertificate };
+  try {
+    chooseCredentials(config, document as Users, dirname(file), target);
+  } catch (error) {
+    throw invalid(`its tokenFile is unreadable: ${describeError(error)}`);
+  }
+  return { config, target };
+}
+
+/** The part of a kubeconfig that the client library drops. */
+interface Users {
+  readonly users: readonly { readonly name: string; readonly user?: { tokenFile?: unknown } }[];
+}
+
+/**
+ * Makes the current user authenticate as with kubectl. A `tokenFile` takes precedence over a
+ * `token`, and a credential plugin runs only for a user who has neither a token nor a certificate.
+ *
+ * @throws the error of reading the `tokenFile`, unless there is a `token` to fall back on
+ */
+function chooseCredentials(
+  config: KubeConfig,
+  { users }: Users,
+  directory: string,
+  target: Target,
+): void {
+  const user = config.getCurrentUser();
+  if (user === null) return;
+  const { tokenFile } = users.find(({ name }) => name === user.name)?.user ?? {};
+  let { token } = user;
+  if (typeof tokenFile === 'string' && tokenFile !== '') {
+    const path = resolve(directory, tokenFile);
+    try {
+      checkCredentialFile(path);
+      token = readFileSync(path, 'utf8').trim() || token;
+    } catch (error) {
+      if (!token) throw error;
+    }
+  }
+  if (user.exec && !(token || user.certData || user.certFile))
+    config.addAuthenticator(credentialPlugin(user.exec, directory, target));
+  Object.assign(user, { token, exec: undefined });
 }
 
 /**

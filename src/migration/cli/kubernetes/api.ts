@@ -37,7 +37,8 @@ export class ClusterApi {
     );
     if (token || keyData || keyFile) return new ClusterApi(clock, apiClient(clock, config), host);
     const message = `${kubeconfig} has no current context with a key or token`;
-    const hint = 'pass an administrator kubeconfig with --kubeconfig';
+    const hint =
+      'a migration runs no credential plugin; pass an administrator kubeconfig with --kubeconfig';
     throw new OperatingError({ code, message, hint });
   }
 
