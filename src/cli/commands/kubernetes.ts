@@ -200,6 +200,7 @@ async function connect(
   const { surveyCluster, speakerNeed, speakerText } = await import('../kubernetes/survey.ts');
   const { conflictsWith } = await import('../kubernetes/competitors.ts');
   const { activeConnection, connectWarnings } = await import('../kubernetes/connection.ts');
+  const { untilEstablished } = await import('../kubernetes/definitions.ts');
   const { apiBackends, obtainProbeToken } = await import('../kubernetes/probe-token.ts');
   return withAgent(context, options, async (agent) => {
     // This call fails if there is no leader, so the command stops before it creates anything in
@@ -227,6 +228,7 @@ async function connect(
     await agent.connectKubernetes({ ...created, ...account, probeToken: probe.token });
 
     const status = await untilRunning(context, agent, options, timeoutMs);
+    if (options.crds) await untilEstablished(context, kubeconfig, definitions, timeoutMs);
     const isIgnored = probe.token !== undefined && status.connected && !status.hasProbeToken;
     const problem = isIgnored ? 'upgrade all members, then connect again' : probe.problem;
     if (problem !== undefined)
