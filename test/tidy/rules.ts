@@ -389,6 +389,11 @@ export const rules: readonly Rule[] = [
     why: 'doctor inspects this host, and places the VIPs as the agent would',
   },
   {
+    path: 'cli/doctor/gather.ts',
+    may: ['services/holder/proxy-probes.ts'],
+    why: 'doctor asks kube-proxy for its mode as the agent would',
+  },
+  {
     path: 'cli/doctor/gather-dead-nodes.ts',
     may: ['services/avoidance/proxy-settings.ts', 'services/holder/proxy-probes.ts'],
     why: "doctor reads kube-proxy's settings as the agent would",

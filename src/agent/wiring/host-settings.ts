@@ -19,6 +19,11 @@ export function wireHostSettings(c: Components): HostSettings {
     },
     serviceProblems: () => c.member.serviceVips.problems(),
     hasKubeIpvsDevice,
+    leftoverIpvsAddresses: () => {
+      if (!c.member.proxyWatch.hasLeftIpvsMode()) return null;
+      const device = c.table.links().find(({ name }) => name === 'kube-ipvs0');
+      return device?.addresses.map(({ address }) => address) ?? [];
+    },
     sysctl: (link, name) => linkSysctl('ipv4', link, name),
     conntrack: conntrackUsage,
     reversePath: () =>

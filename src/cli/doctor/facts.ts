@@ -46,9 +46,14 @@ export interface DoctorFacts extends AgentFacts {
   } | null;
   /**
    * The values of arp_ignore and arp_announce, the sysctls that kube-proxy's option `strictARP`
-   * sets. Absent unless kube-proxy is in IPVS mode.
+   * sets. Absent unless the host has kube-ipvs0, the device of IPVS mode. `isLeftover` is set if
+   * kube-proxy says that it now runs in another mode.
    */
-  readonly kubeIpvsArp?: { readonly ignore: number; readonly announce: number };
+  readonly kubeIpvsArp?: {
+    readonly ignore: number;
+    readonly announce: number;
+    readonly isLeftover: boolean;
+  };
   /** Why this host cannot forward outside clients to other nodes' pods, or null. */
   readonly podBridge?: string | null;
   /** An interface whose subnet contains another member. */

@@ -48,6 +48,7 @@ import {
 } from '../../linux/process/capabilities.ts';
 import { readPki } from '../../pki/files.ts';
 import { parseCertificates } from '../../pki/inspect.ts';
+import { hasLeftIpvsMode, httpGet } from '../../services/holder/proxy-probes.ts';
 import { placeVips } from '../../vip/agent/placement.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import { isNear } from '../../vip/interface-choice.ts';
@@ -153,7 +154,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     kernelRelease: kernelRelease(),
     vips,
     conntrack: conntrack(),
-    ...kubeIpvsArp(),
+    ...(await kubeIpvsArp()),
     podBridge: bridgeBeforePods((document?.members ?? []).map(({ address }) => hostOf(address))),
     kubeletPicksIpv6: kubeletPicksIpv6(host.links),
     ipForward: sysctl(['net', 'ipv4', 'ip_forward']) === 1,
@@ -268,10 +269,13 @@ function sharedLanOf(document: StatusDocument | null, links: readonly Link[]): s
   return links.find((link) => !link.loopback && others.some((it) => isNear(it, link)))?.name;
 }
 
-function kubeIpvsArp(): Pick<DoctorFacts, 'kubeIpvsArp'> {
+async function kubeIpvsArp(): Promise<Pick<DoctorFacts, 'kubeIpvsArp'>> {
   if (!hasKubeIpvsDevice()) return {};
   const read = (name: string): number => linkSysctl('ipv4', 'all', name);
-  return { kubeIpvsArp: { ignore: read('arp_ignore'), announce: read('arp_announce') } };
+  const isLeftover = await hasLeftIpvsMode(httpGet);
+  return {
+    kubeIpvsArp: { ignore: read('arp_ignore'), announce: read('arp_announce'), isLeftover },
+  };
 }
 
 function sysctlsOf({ address, interface: link }: Placed): Readonly<Record<string, number>> {

@@ -1,7 +1,12 @@
 /** Checks for Service VIPs: whether this host can hold and forward them, and `strictARP`. Pure. */
 
 import { abridged } from '../../base/words.ts';
-import { bridgeText, isStrictArp, lacksStrictArp } from '../../cluster/findings/host-settings.ts';
+import {
+  bridgeText,
+  isStrictArp,
+  lacksStrictArp,
+  leftoverIpvsDevice,
+} from '../../cluster/findings/host-settings.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import type { MemberStatus, ServicesStatus } from '../../cluster/status/document.ts';
 import { addressFaults } from '../../cluster/status/service-addresses.ts';
@@ -75,12 +80,23 @@ export function serviceChecks(
   }
   if (facts.kubeIpvsArp === undefined) return checks;
   const name = 'kube-proxy-strict-arp';
-  const { ignore, announce } = facts.kubeIpvsArp;
+  const { ignore, announce, isLeftover } = facts.kubeIpvsArp;
+  const { cause, remedy } = leftoverIpvsDevice;
   if (isStrictArp(ignore, announce)) {
-    return [...checks, ok(name, 'kube-proxy is in IPVS mode with strictARP')];
+    const harmless = `${cause}; this node answers no ARP for its addresses`;
+    return [
+      ...checks,
+      ok(name, isLeftover ? harmless : 'kube-proxy is in IPVS mode with strictARP'),
+    ];
   }
+  const report = status == null ? warn : fail;
+  if (isLeftover)
+    return [
+      ...checks,
+      report(name, `${cause}, so this node answers ARP for its addresses`, remedy),
+    ];
   const message = `${lacksStrictArp}, so every node answers ARP for Service VIPs`;
-  return [...checks, (status == null ? warn : fail)(name, message, remedyOf(name))];
+  return [...checks, report(name, message, remedyOf(name))];
 }
 
 function bridgeChecks({ vips }: ServicesStatus, cause: DoctorFacts['podBridge']): readonly Check[] {

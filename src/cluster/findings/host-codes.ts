@@ -45,7 +45,8 @@ export const hostCodes = {
     sharedBy: 'any',
     meaning: 'In IPVS mode, kube-proxy makes this node answer ARP for every Service VIP.',
     remedy: anywhere(
-      'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy',
+      'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy; if IPVS ' +
+        'mode is no longer used, delete the device kube-ipvs0',
     ),
   },
   'conntrack-full': {

@@ -37,6 +37,8 @@ export interface HostSettings {
   readonly linkOf: (vip: Allocation) => string | null;
   readonly serviceProblems: () => ServicesStatus['problems'];
   readonly hasKubeIpvsDevice: () => boolean;
+  /** The addresses on that device if kube-proxy is known to have left IPVS mode, or else null. */
+  readonly leftoverIpvsAddresses: () => readonly string[] | null;
   /** The IPv4 setting that is in effect on a link. */
   readonly sysctl: (link: string, name: 'arp_ignore' | 'arp_announce') => number;
   readonly conntrack: () => { readonly count: number; readonly max: number } | null;
@@ -48,6 +50,10 @@ export interface HostSettings {
 type View = Pick<ClusterView, 'state' | 'selfId'>;
 
 export const lacksStrictArp = 'kube-proxy is in IPVS mode without strictARP';
+export const leftoverIpvsDevice = {
+  cause: 'kube-proxy has left IPVS mode, but its device kube-ipvs0 remains',
+  remedy: 'run `ip link delete kube-ipvs0` on that node, or reboot it',
+} as const;
 
 /** @param cause see {@link HostSettings.podBridge} */
 export function bridgeText(cause: string): string {
@@ -81,6 +87,9 @@ const isV4 = ({ address }: { readonly address: string }): boolean => ipFamily(ad
  * Finds the VIPs that this node wrongly answers ARP for. In IPVS mode, kube-proxy adds every
  * Service VIP to the device kube-ipvs0, and without strictARP the kernel answers for them on other
  * interfaces too. IPv6 is not affected, because NDP answers only for an interface's own addresses.
+ *
+ * After a change to iptables mode, the device stays with the addresses that it had, and kube-proxy
+ * ignores strictARP.
  */
 function kubeProxyArp({ state }: View, host: HostSettings): Detection[] {
   const { allocations } = state.services ?? noServices;
@@ -89,11 +98,17 @@ function kubeProxyArp({ state }: View, host: HostSettings): Detection[] {
     isStrictArp(host.sysctl(link, 'arp_ignore'), host.sysctl(link, 'arp_announce'));
   // The settings of `all` apply to every interface, and they are the ones that strictARP changes.
   if (isStrict('all')) return [];
-  const byLink = Map.groupBy([...allocations.values()].filter(isV4), host.linkOf);
+  const leftovers = host.leftoverIpvsAddresses();
+  const onDevice = new Set(leftovers ?? allocations.keys());
+  const answered = [...allocations.values()].filter((it) => isV4(it) && onDevice.has(it.address));
+  const byLink = Map.groupBy(answered, host.linkOf);
   const vips = [...byLink].flatMap(([link, some]) => (link === null || isStrict(link) ? [] : some));
   if (vips.length === 0) return [];
-  const message = `${lacksStrictArp}, so this node answers ARP for VIPs that it does not hold`;
-  return [{ code: 'kube-proxy-strict-arp', message: `${message}; ${affected(vips)}` }];
+  const code = 'kube-proxy-strict-arp';
+  const effect = `so this node answers ARP for VIPs that it does not hold; ${affected(vips)}`;
+  if (leftovers === null) return [{ code, message: `${lacksStrictArp}, ${effect}` }];
+  const { cause, remedy } = leftoverIpvsDevice;
+  return [{ code, message: `${cause}, ${effect}`, remedy }];
 }
 
 function fullConntrack(host: HostSettings): Detection[] {

@@ -142,7 +142,10 @@ class IpvsForwarder implements VirtualServerForwarder {
 
   unavailable(): string | null {
     if (hasKubeIpvsDevice()) {
-      return 'kube-proxy runs in IPVS mode and deletes other IPVS services';
+      return (
+        'kube-proxy runs in IPVS mode and deletes other IPVS services; if its mode has changed, ' +
+        'delete the device kube-ipvs0'
+      );
     }
     const servers = VirtualServers.open();
     if (servers === null) {

@@ -163,5 +163,5 @@ function problemOf(
   // A Service that is not steered is a problem only in IPVS mode. In kube-proxy's other modes, our
   // rules drop a first packet that is sent to a dead endpoint, and kube-proxy chooses again when
   // the client retransmits.
-  return proxy.kind === 'ipvs' ? `IPVS still chooses for ${count(unsteered, 'Service')}` : '';
+  return proxy.settings.isIpvs ? `IPVS still chooses for ${count(unsteered, 'Service')}` : '';
 }

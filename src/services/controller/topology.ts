@@ -26,6 +26,7 @@ const MAX_DISCOVERED = 32;
  */
 export const assumedPort = { port: 10_250, isAssumed: true } as const;
 const apiService = 'default/kubernetes';
+const autoscalerTaint = 'ToBeDeletedByClusterAutoscaler';
 const ciliumPlaceholder = '192.192.192.192';
 
 export interface KubeNode {
@@ -37,6 +38,10 @@ export interface KubeNode {
   readonly podNetworks?: readonly string[];
   readonly isControlPlane: boolean;
   readonly isExcluded: boolean;
+  /**
+   * Also set for a Node that is about to be removed: the Cluster Autoscaler has marked it, or it
+   * has been deleted and only a finalizer keeps it.
+   */
   readonly isCordoned: boolean;
   /** Its kubelet is not ready or does not report, or its network is unavailable. */
   readonly isNotReady: boolean;
@@ -78,6 +83,9 @@ export function summarizeNode(node: V1Node): KubeNode {
   // The kubelet is probed at the Node's own address, and not at its member's, because Holdfast may
   // use another network than the pods.
   const address = canonicalIp(ofType('InternalIP') ?? ofType('ExternalIP') ?? '');
+  const isBeingRemoved =
+    metadata?.deletionTimestamp !== undefined ||
+    spec?.taints?.some(({ key }) => key === autoscalerTaint) === true;
   const port = status?.daemonEndpoints?.kubeletEndpoint?.Port;
   const endpoint = port ? { port } : assumedPort;
   return {
@@ -93,7 +101,7 @@ export function summarizeNode(node: V1Node): KubeNode {
     isExcluded: 'node.kubernetes.io/exclude-from-external-load-balancers' in labels,
     ...(serviceLb !== undefined && { runsServiceLb: serviceLb }),
     ...(status?.conditions?.some(({ reason }) => reason === 'CiliumIsUp') && { hasCilium: true }),
-    isCordoned: spec?.unschedulable === true,
+    isCordoned: spec?.unschedulable === true || isBeingRemoved,
     isNotReady: (status?.conditions ?? []).some(({ type, status }) =>
       type === 'Ready' ? status !== 'True' : type === 'NetworkUnavailable' && status === 'True',
     ),

@@ -76,26 +76,46 @@ export const httpGet: HttpGet = (host, port, path, linePrefix) =>
  * metrics show when the rules are there, so this reads the metrics too. If no such metrics are
  * served, the health endpoint alone decides.
  *
- * @param wasReady whether the last probe found the proxy ready; the metrics are then not read again
+ * A healthy kube-proxy also fails `/healthz` while its Node is about to be removed, so that a
+ * cloud's load balancer drains the node. `/livez` ignores the Node, and then decides. A proxy that
+ * lacks that path answers 404, and so stays unhealthy.
+ *
+ * @param skipsMetrics whether the metrics are already known to show the rules
  * @param onMetrics learns whether the metrics are kube-proxy's, whenever they are read
  */
 export async function probeProxy(
   get: HttpGet,
-  wasReady: boolean,
+  skipsMetrics: boolean,
   onMetrics?: (isKubeProxy: boolean) => void,
 ): Promise<'absent' | 'starting' | 'ready'> {
-  const answer =
-    (await get(LOOPBACK, HEALTH_PORT, '/healthz')) ??
-    (await get(LOOPBACK_V6, HEALTH_PORT, '/healthz'));
+  const answer = await getLocal(get, HEALTH_PORT, '/healthz');
   if (answer === null) return 'absent';
-  if (answer.status !== 200) return 'starting';
-  if (wasReady) return 'ready';
-  const metricsAt = (host: string): Promise<HttpAnswer | null> =>
-    get(host, METRICS_PORT, '/metrics', metricPrefix);
-  const metrics = ((await metricsAt(LOOPBACK)) ?? (await metricsAt(LOOPBACK_V6)))?.body ?? '';
+  const isHealthy =
+    answer.status === 200 || (await getLocal(get, HEALTH_PORT, '/livez'))?.status === 200;
+  if (!isHealthy) return 'starting';
+  if (skipsMetrics) return 'ready';
+  const metrics = (await getLocal(get, METRICS_PORT, '/metrics', metricPrefix))?.body ?? '';
   const isKubeProxy = metrics.includes(metricPrefix);
   onMetrics?.(isKubeProxy);
   return isKubeProxy && !hasSynced.test(metrics) ? 'starting' : 'ready';
+}
+
+/**
+ * Whether kube-proxy says that it runs in another mode than IPVS. False if it does not answer. The
+ * device kube-ipvs0 does not show the mode, because iptables mode leaves it in place.
+ */
+export async function hasLeftIpvsMode(get: HttpGet): Promise<boolean> {
+  const mode = (await getLocal(get, METRICS_PORT, '/proxyMode'))?.body;
+  return mode === 'iptables' || mode === 'nftables';
+}
+
+async function getLocal(
+  get: HttpGet,
+  port: number,
+  path: string,
+  linePrefix?: string,
+): Promise<HttpAnswer | null> {
+  return (await get(LOOPBACK, port, path, linePrefix)) ?? get(LOOPBACK_V6, port, path, linePrefix);
 }
 
 /** kube-proxy's configuration, as JSON text; empty if kube-proxy does not answer. */

@@ -19,10 +19,13 @@ import { type ClusterState, emptyState, memberById } from '../../cluster/state/s
 import { hasVipServices } from '../../cluster/state/vip-services.ts';
 import { MAX_REFUSALS, type ProxyReport } from '../../raft/message.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { type HttpGet, probeLocalEndpoints, probeProxy } from './proxy-probes.ts';
+import { type HttpGet, hasLeftIpvsMode, probeLocalEndpoints, probeProxy } from './proxy-probes.ts';
 
 const PROBE_EVERY_MS: Millis = 2_000;
-/** Once a `healthCheckNodePort` has reported a local endpoint, it is probed only this often. */
+/**
+ * Once a `healthCheckNodePort` has reported a local endpoint, it is probed only this often. So are
+ * the metrics of a ready proxy that has not been recognized as kube-proxy.
+ */
 const RECHECK_MS: Millis = 30_000;
 const MAX_PORTS_PER_ROUND = 16;
 /**
@@ -48,7 +51,10 @@ interface PortCheck {
   readonly port: number;
   readonly vip: string;
   dueAt: Millis;
+  /** Whether any probe has got an answer. */
   hasAnswered: boolean;
+  /** Whether the last probe has got an answer. */
+  answers: boolean;
   misses: number;
 }
 
@@ -62,11 +68,18 @@ interface Evidence {
   /** By VIP, the `Local` Services that have an endpoint on this node. */
   checks: ReadonlyMap<string, PortCheck>;
   /**
-   * Set once any `healthCheckNodePort` has answered. Until then, a silent port is no fault: the
-   * proxy may serve these ports on another address, or not at all.
+   * Whether the proxy served any `healthCheckNodePort` at the member's address when it last ran. If
+   * not, a silent port is no fault: the proxy may serve these ports on another address, or not at
+   * all.
    */
   servesPorts: boolean;
   isKubeProxy?: boolean;
+  /** When the metrics, which show `isKubeProxy`, were last read. */
+  metricsReadAt: Millis;
+  /** What kube-proxy last said of its mode. It is asked only while `needsMode` is set. */
+  hasLeftIpvsMode: boolean;
+  /** Set by {@link ProxyWatch.hasLeftIpvsMode}, and cleared when kube-proxy is asked. */
+  needsMode: boolean;
   kind?: ProxyKind;
   timer: Timer | null;
 }
@@ -105,6 +118,9 @@ export class ProxyWatch {
       report: { health: 'pending', unserved: [] },
       checks: new Map(),
       servesPorts: false,
+      metricsReadAt: 0,
+      hasLeftIpvsMode: false,
+      needsMode: false,
       timer: null,
     };
     this.#probeAfter(this.#evidence, httpGet, (round) => this.#deps.clock.after(0, round));
@@ -147,6 +163,16 @@ export class ProxyWatch {
   }
 
   /**
+   * Whether kube-proxy has said that it runs in another mode than IPVS. Few nodes ever need to know
+   * that, so kube-proxy is asked only in the round after a call. Call this periodically.
+   */
+  hasLeftIpvsMode(): boolean {
+    if (this.#evidence === null) return false;
+    this.#evidence.needsMode = true;
+    return this.#evidence.hasLeftIpvsMode;
+  }
+
+  /**
    * Ends the probes. The last report stays, because the leader takes a member without a report for
    * healthy, and would think that a faulty proxy had recovered.
    */
@@ -159,6 +185,7 @@ export class ProxyWatch {
     if (evidence !== this.#evidence || this.#isStopped) return;
     evidence.timer = wait(async () => {
       await this.#probeHealth(evidence, get);
+      await this.#probeMode(evidence, get);
       await this.#probePorts(evidence, get);
       this.#probeAfter(evidence, get, (round) => atBeat(this.#deps.clock, PROBE_EVERY_MS, round));
     });
@@ -166,8 +193,13 @@ export class ProxyWatch {
 
   async #probeHealth(evidence: Evidence, get: HttpGet): Promise<void> {
     const before = evidence.report.health;
-    const seen = await probeProxy(get, before === 'ready', (isKubeProxy) => {
+    // A restart can fall between two probes, as when the operator has just made kube-proxy's
+    // metrics reachable. So missing metrics are looked for again, even if the proxy stays ready.
+    const now = this.#deps.clock.now();
+    const isKnown = evidence.isKubeProxy === true || now - evidence.metricsReadAt < RECHECK_MS;
+    const seen = await probeProxy(get, before === 'ready' && isKnown, (isKubeProxy) => {
       evidence.isKubeProxy = isKubeProxy;
+      evidence.metricsReadAt = now;
     });
     if (evidence.isKubeProxy) evidence.kind = 'kube-proxy';
     else evidence.kind = this.#deps.hasInterface?.(ciliumInterface) ? 'cilium' : 'unknown';
@@ -178,6 +210,19 @@ export class ProxyWatch {
     this.#deps.log[health === 'failing' ? 'warn' : 'info']('services.proxy-health', { health });
   }
 
+  async #probeMode(evidence: Evidence, get: HttpGet): Promise<void> {
+    if (!evidence.needsMode || evidence.report.health === 'failing') return;
+    evidence.needsMode = false;
+    evidence.hasLeftIpvsMode = await hasLeftIpvsMode(get);
+  }
+
+  /**
+   * A port that has never answered may belong to a Service that the proxy does not know. But the
+   * proxy may also have stopped serving such ports at this address: in nftables mode, kube-proxy
+   * serves them only at the Node's own address. So the silence of a running proxy counts only while
+   * another port answers. A proxy that is down learns of no new Service, so its silence counts if
+   * it served the ports before.
+   */
   async #probePorts(evidence: Evidence, get: HttpGet): Promise<void> {
     const { clock } = this.#deps;
     // In nftables mode, kube-proxy serves a `healthCheckNodePort` only on the node's address in the
@@ -185,7 +230,8 @@ export class ProxyWatch {
     // port there is no fault; see `isExpected` below.
     const host = hostOf(memberById(this.#state, this.#selfId)?.address ?? '');
     evidence.checks = this.#currentChecks(evidence.checks);
-    const due = [...evidence.checks.values()]
+    const all = [...evidence.checks.values()];
+    const due = all
       .filter(({ dueAt }) => dueAt <= clock.now())
       .sort((a, b) => a.dueAt - b.dueAt)
       .slice(0, MAX_PORTS_PER_ROUND);
@@ -193,13 +239,25 @@ export class ProxyWatch {
     const probe = async (check: PortCheck): Promise<void> => {
       const endpoints = await probeLocalEndpoints(get, host, check.port);
       check.dueAt = clock.now() + (endpoints ? RECHECK_MS : 0);
-      if (endpoints !== null) {
-        check.hasAnswered = true;
-        evidence.servesPorts = true;
-        check.misses = endpoints > 0 ? 0 : check.misses + 1;
-      } else if (evidence.servesPorts && !check.hasAnswered && isExpected(check)) check.misses++;
+      check.answers = endpoints !== null;
+      if (endpoints === null) return;
+      check.hasAnswered = true;
+      check.misses = endpoints > 0 ? 0 : check.misses + 1;
     };
+    const answers = (check: PortCheck): boolean => check.answers;
     await Promise.all(due.map(probe));
+    const unknown = due.filter((check) => !check.hasAnswered && isExpected(check));
+    // The last answer of another port may be older than a change of kube-proxy's configuration.
+    const reference = unknown.length > 0 ? (due.find(answers) ?? all.find(answers)) : undefined;
+    if (reference !== undefined && !due.includes(reference)) await probe(reference);
+
+    const isDown = evidence.report.health === 'failing';
+    if (!isDown && due.length > 0) evidence.servesPorts = all.some(answers);
+    if (reference?.answers || (isDown && evidence.servesPorts)) {
+      for (const check of unknown) check.misses++;
+    } else if (!isDown && !evidence.servesPorts) {
+      for (const check of all) check.misses = 0;
+    }
     const unserved = [...evidence.checks]
       .filter(([, { misses }]) => misses >= MISSES_TO_REPORT)
       .map(([address]) => address);
@@ -213,7 +271,9 @@ export class ProxyWatch {
       const known = former.get(vip);
       checks.set(
         vip,
-        known?.port === port ? known : { port, vip, dueAt: 0, hasAnswered: false, misses: 0 },
+        known?.port === port
+          ? known
+          : { port, vip, dueAt: 0, hasAnswered: false, answers: false, misses: 0 },
       );
     });
     return checks;

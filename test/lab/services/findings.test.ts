@@ -64,10 +64,10 @@ async function isServed(address: string): Promise<boolean> {
   return (await cluster.get(address)) !== null;
 }
 
-test('a speaker whose kube-proxy lacks strictARP makes every member DEGRADED', async () => {
-  // As kube-proxy does in IPVS mode, which this kernel may lack.
+test('a speaker that answers ARP because of kube-ipvs0 makes every member DEGRADED', async () => {
+  // As kube-proxy leaves it behind after IPVS mode, which this kernel may lack.
   await shell(n3, `ip link add kube-ipvs0 type bridge; ip addr add ${web} dev kube-ipvs0`);
-  const pattern = /^n3: kube-proxy is in IPVS mode without strictARP.*10.77.0.210.*ipvs.strictARP/;
+  const pattern = /^n3: kube-proxy has left IPVS mode.*10.77.0.210.*ip link delete kube-ipvs0/;
   const [onLeader] = await untilFinding(
     cluster.members,
     'degraded',
@@ -78,10 +78,10 @@ test('a speaker whose kube-proxy lacks strictARP makes every member DEGRADED', a
 
   await until(async () => !(await isServed(web)), { what: 'a client to resolve the VIP to n3' });
   const { firstFailure } = await cluster.check('web');
-  assert.match(`${firstFailure?.step} ${firstFailure?.message}`, /^arp on n3: .*strictARP/);
+  assert.match(`${firstFailure?.step} ${firstFailure?.message}`, /^arp on n3: .*kube-ipvs0/);
   assert.match(
     (await n2.cli(['doctor'])).stdout,
-    /^WARN +other-host +on n3: kube-proxy is in IPVS mode/m,
+    /^WARN +other-host +on n3: kube-proxy has left IPVS mode/m,
   );
   assert.match(
     await shell(n3, "curl -s --noproxy '*' http://127.0.0.1:7444/metrics"),

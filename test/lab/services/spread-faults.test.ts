@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { harm, ServiceTraffic } from '../../kubernetes/service-traffic.ts';
-import { patienceMs } from '../harness/clock.ts';
+import { patienceMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { shell } from '../harness/proxied-cluster.ts';
@@ -110,6 +110,24 @@ for (const fault of ['drops forwarded packets', 'loses kube-proxy and its rules'
 test('a node whose agent runs is left out when it loses kube-proxy and its rules', async (t) => {
   await chooseVictim();
   await assertLeftOut(t, 'loses kube-proxy and its rules');
+});
+
+test('a holder whose agent is killed passes the probe, and keeps its share', async () => {
+  const [n1, holder] = [lab.host('n1'), await cluster.holderOf('10.77.0.230')];
+  await holder.killAgent();
+  try {
+    const probes = `ip saddr ${n1.address} tcp flags == syn counter`;
+    const chain = `chain c { type filter hook forward priority 0; ${probes}; }`;
+    await shell(holder, `nft 'table inet probes { ${chain}; }'`);
+    const hasTen = async (): Promise<boolean> =>
+      /packets \d\d/.test(await shell(holder, 'nft list table inet probes'));
+    await until(hasTen, { everyMs: 500, what: 'ten forwarded probes' });
+    const { services } = await untilStatus(n1, 'a status', () => true);
+    assert.deepEqual([services?.impaired, services?.spread?.leftOut], [[], []]);
+    await client.untilNodes(web, all);
+  } finally {
+    await holder.startAgent();
+  }
 });
 
 test('a restart of kube-proxy costs no connection', async () => {

@@ -21,6 +21,7 @@ const healthy: HostSettings = {
   linkOf: () => 'eth0',
   serviceProblems: () => [],
   hasKubeIpvsDevice: () => false,
+  leftoverIpvsAddresses: () => null,
   sysctl: () => 0,
   conntrack: () => ({ count: 900, max: 1_000 }),
   reversePath: () => [],
@@ -53,6 +54,12 @@ test('kube-proxy in IPVS mode needs strict ARP wherever clients resolve an IPv4 
   assert.equal(codesOf({ ...ipvs, sysctl: strictOn('eth0') }), '');
   assert.equal(codesOf({ ...ipvs, linkOf: () => null }), '');
   assert.equal(codesOf(ipvs, { ...web, address: 'fd00::200' }), '');
+});
+
+test('a device that IPVS mode has left counts only for the VIPs that are still on it', () => {
+  const having = (address: string) => ({ ...ipvs, leftoverIpvsAddresses: () => [address] });
+  assert.equal(codesOf(having(web.address)), 'kube-proxy-strict-arp');
+  assert.equal(codesOf(having('10.96.0.1')), '');
 });
 
 test('the other settings count only on a host that holds a VIP which needs them', () => {

@@ -100,10 +100,12 @@ test('what kube-proxy would do must be certain, or only the drop rule applies', 
 
 test('what the rules do not cover is named', () => {
   const external = mapOf([service('web', { externalIPs: ['10.9.9.9'] })], [pods]);
+  const ipvs = { kind: 'ipvs', settings: { ...kubeadmProxy, isIpvs: true } } as const;
   const cases: readonly (readonly [Outcome, RegExp])[] = [
     [plan(external), /^$/],
-    [plan(web, [3], { kind: 'ipvs' }), /^$/],
-    [plan(external, [3], { kind: 'ipvs' }), /IPVS still chooses for 1 Service/],
+    [plan(web, [3], ipvs), /^$/],
+    [plan(external, [3], { kind: 'ipvs' }), /^$/], // Only the device of IPVS mode is left.
+    [plan(external, [3], ipvs), /IPVS still chooses for 1 Service/],
     [plan(web, [3], { settings: null }), /port 10249/],
     [plan(web, [3], { hasCilium: true }), /Cilium/],
     [plan(web, [3], { kind: 'none' }), /kube-proxy has no/],

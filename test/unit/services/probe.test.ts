@@ -286,7 +286,7 @@ test('a node without an agent is not blamed for its fence, or for being switched
   assert.equal(model.commits, 0);
 });
 
-test("the holder's reply in place of another node is no fault unless the VIP is spread", async () => {
+test("the holder's reply for another node is no fault unless the VIP is spread", async () => {
   const model = await Model.settled(3, 1);
   model.withoutRules.add('m2');
   await model.clock.advance(30_000);

@@ -12,6 +12,7 @@ import { type ProxyFacts, proxyAlarms } from '../../../src/services/holder/proxy
 import {
   type HttpAnswer,
   type HttpGet,
+  hasLeftIpvsMode,
   httpGet,
   probeProxy,
 } from '../../../src/services/holder/proxy-probes.ts';
@@ -141,10 +142,65 @@ test('a Local VIP is unserved while the proxy has no endpoint for it, or never k
 
   node.answers.set(30_000, json({ localEndpoints: 1 }));
   assert.deepEqual(await unservedAfter(1), [other]);
+  await node.healthAfter(healthy, synced);
   node.answers.clear();
   assert.deepEqual(await unservedAfter(30), [other], 'a stopped proxy leaves its rules');
   node.watch.follow(connected({ [vip]: 30_000 }), 'a');
   assert.deepEqual(await unservedAfter(1), []);
+});
+
+test('silent ports count no longer once a running proxy serves none at this address', async () => {
+  const node = new Node(connected({ [vip]: 30_000 }));
+  node.answers.set(30_000, json({ localEndpoints: 1 }));
+  await node.healthAfter(healthy, synced);
+  node.answers.delete(30_000);
+  node.watch.follow(connected({ [vip]: 30_000, [other]: 30_001 }), 'a');
+  for (let round = 0; round < 20; round++) {
+    await node.rounds(1);
+    assert.deepEqual(node.watch.report()?.unserved, []);
+  }
+
+  node.answers.set(30_000, json({ localEndpoints: 0 }, 503));
+  await node.rounds(2);
+  assert.deepEqual(node.watch.report()?.unserved, [vip, other]);
+  node.answers.delete(30_000);
+  await node.rounds(1);
+  assert.deepEqual(node.watch.report()?.unserved, [], 'the earlier answers are outdated too');
+});
+
+test('a Local Service that is created while the proxy is down is unserved', async () => {
+  const node = new Node(connected({ [vip]: 30_000 }));
+  node.answers.set(30_000, json({ localEndpoints: 1 }));
+  await node.healthAfter(healthy, synced);
+  node.answers.clear();
+  node.watch.follow(connected({ [vip]: 30_000, [other]: 30_001 }), 'a');
+  await node.rounds(20);
+  assert.deepEqual(node.watch.report()?.unserved, [other]);
+});
+
+test('metrics that appear without a visible restart identify kube-proxy', async () => {
+  const node = new Node();
+  await node.healthAfter(healthy);
+  assert.equal(node.watch.kind(), 'unknown');
+  node.answers.set(metricsPort, synced);
+  await node.rounds(15);
+  assert.equal(node.watch.kind(), 'kube-proxy');
+});
+
+test('/livez decides if /healthz fails, provided that the proxy has it', async () => {
+  const seen = [200, 503, 404].map((livez) => {
+    const get: HttpGet = async (_host, port, path) =>
+      port === metricsPort ? synced : json({}, path === '/livez' ? livez : 503);
+    return probeProxy(get, false);
+  });
+  assert.deepEqual(await Promise.all(seen), ['ready', 'starting', 'starting']);
+});
+
+test('only a kube-proxy that names another mode has left IPVS mode', async () => {
+  const answers = ['iptables', 'nftables', 'ipvs', '404 page not found', null].map((body) =>
+    hasLeftIpvsMode(async () => (body === null ? null : { status: 200, body })),
+  );
+  assert.deepEqual(await Promise.all(answers), [true, true, false, false, false]);
 });
 
 test('a port that is served only in the other IP family makes no VIP unserved', async () => {
