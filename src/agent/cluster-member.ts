@@ -17,6 +17,10 @@ import type { PoolRank } from '../raft/message.ts';
 import type { LeaseView } from '../raft/types.ts';
 import { ProxyWatch, type ProxyWatchDeps } from '../services/holder/proxy-watch.ts';
 import { ServiceVips, type ServiceVipsDeps } from '../services/holder/service-vips.ts';
+import {
+  UntranslatedFlows,
+  type UntranslatedFlowsDeps,
+} from '../services/holder/untranslated-flows.ts';
 import { LocalVips, type LocalVipsDeps } from '../vip/agent/local-vips.ts';
 import { QuietPeriod } from '../vip/agent/quiet-period.ts';
 import { UnreachedHolder } from '../vip/agent/unreached-holder.ts';
@@ -32,6 +36,7 @@ export interface ClusterMemberDeps
     Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'refuses'>,
     Omit<LocalVipsDeps, 'view' | 'promiseMs' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ProxyWatchDeps, 'httpGet'>,
+    Pick<UntranslatedFlowsDeps, 'endUntranslated'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;
   /**
@@ -64,6 +69,7 @@ export class ClusterMember {
   readonly unreached: UnreachedHolder;
   readonly #deps: ClusterMemberDeps;
   readonly #duties: Duties;
+  readonly #untranslated: UntranslatedFlows;
   readonly #hostCheck: QuietPeriod;
   #queuedCheck: Timer | null = null;
   #queuedNotify: Timer | null = null;
@@ -132,6 +138,13 @@ export class ClusterMember {
       canForward: (address) => this.proxyWatch.canForward(address),
       isCutOff: () => isCutOff(this.node),
     });
+    this.#untranslated = new UntranslatedFlows({
+      ...deps,
+      selfId: deps.options.selfId,
+      usesConntrack: () => this.proxyWatch.usesConntrack(),
+    });
+    this.serviceVips.onChange((transition) => this.#untranslated.noteTransition(transition));
+    this.vips.vip.onChange((transition) => this.#untranslated.noteTransition(transition));
     this.grants = new Grants({
       clock,
       log: deps.log,
@@ -180,6 +193,7 @@ export class ClusterMember {
     this.#duties.attach(this.node);
     this.node.onView((view) => this.unreached.viewChanged(view));
     this.node.onView(() => this.grants.update());
+    this.node.onView(({ state }) => this.#untranslated.follow(state));
     table.watch(() => {
       // If this host has many VIPs, it adds and removes them in batches, and the kernel reports
       // each batch as a change. The check of the host's interfaces is then postponed, so that it
@@ -211,5 +225,6 @@ export class ClusterMember {
     this.#queuedNotify?.cancel();
     this.vips.stopMonitoring();
     this.proxyWatch.stop();
+    this.#untranslated.stop();
   }
 }

@@ -15,6 +15,7 @@ import { StandbyThread } from '../../lease-thread/standby-thread.ts';
 import type { ChosenFence } from '../../linux/fence/create-fence.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
 import { noteUnmanaged } from '../../linux/host/unmanaged-vips.ts';
+import { endUntranslated } from '../../linux/netlink/untranslated.ts';
 import { createClaimSource } from '../../linux/packets/claim-source.ts';
 import { createPacketLink } from '../../linux/packets/packet-link.ts';
 import { isHostShuttingDown } from '../../linux/process/systemd.ts';
@@ -106,6 +107,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     },
     ipOf: (host) => c.addresses.ipOf(host),
     httpGet,
+    endUntranslated,
     source: createClaimSource(clock, unsolicitedClaimant),
     openClaimSource: () => createClaimSource(clock, unsolicitedClaimant),
     unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
