@@ -176,6 +176,7 @@ agent:
   interface: An [interface selector](../guides/vips.md#interface-selection) for all VIPs on this host. Overrides a VIP's `interface` in the spec, but not a pool's. Not allowed on a witness.
   interfaces: Interface selectors by VIP address. Overrides `interface`. Not allowed on a witness.
   preemptDelaySeconds: How long a [higher-priority member](../guides/operations.md#prefer-a-host) must be eligible before this one hands over to it.
+  filterServicePorts: With `false`, Service VIPs on this host also admit the [ports that no Service lists](../guides/services.md#ports-that-a-service-does-not-list). The default is `true`.
   arpRateLimit: The [ARP packets per second](../guides/vips.md#arp-rate-limits) that this host's switch ports allow. With it, even a failover waits rather than exceed them.
   hooks: Programs to [run when this host acquires or releases a VIP](../guides/hooks.md).
   hooks.acquire: Runs after this host has acquired a VIP.

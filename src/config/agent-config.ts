@@ -50,6 +50,8 @@ export interface AgentConfig {
   readonly preemptDelaySeconds: number;
   /** The ARP packets per second that this host's switch ports allow. */
   readonly arpRateLimit?: number | undefined;
+  /** False lets packets reach the ports of a Service VIP that none of its Services lists. */
+  readonly filterServicePorts?: boolean | undefined;
   readonly hooks?: HooksConfig | undefined;
   readonly log: {
     readonly level: 'debug' | 'info' | 'warn' | 'error';
@@ -117,6 +119,7 @@ export const agentSchema = z.strictObject({
     .min(10, { error: 'must be at least 10' })
     .max(10_000, { error: 'must be at most 10000' })
     .optional(),
+  filterServicePorts: z.boolean().optional(),
   hooks: hooksSchema.optional(),
   log: z
     .strictObject({

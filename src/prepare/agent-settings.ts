@@ -14,6 +14,7 @@ const fields = [
   'interfaces',
   'preemptDelaySeconds',
   'arpRateLimit',
+  'filterServicePorts',
   'hooks',
   'log',
 ] as const;

@@ -246,7 +246,10 @@ export interface Responder extends Fence {
   ): void;
   /** Stops answering for a VIP, which stays armed. Idempotent. */
   silence(address: string): void;
-  /** Opens exactly these ports of a VIP. */
+  /**
+   * Opens exactly these ports of a VIP. If that closes a TCP port, the port's open connections
+   * continue.
+   */
   allow(address: string, ports: readonly OpenPort[]): void;
   /** Other hosts' claims of armed VIPs since the last call. */
   claims(): readonly Claim[];
@@ -260,8 +263,10 @@ export interface ResponderHost {
    *
    * @param isStaged leaves the previous agent's responder attached and serving, until
    *   {@link Responder.activate} replaces it with this one
+   * @param filtersPorts false lets packets through to all ports, whatever {@link Responder.allow}
+   *   has opened
    */
-  create(log?: Logger, isStaged?: boolean): Responder;
+  create(log?: Logger, isStaged?: boolean, filtersPorts?: boolean): Responder;
   /** Removes the responder of a previous agent. */
   sweep(): void;
 }

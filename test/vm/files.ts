@@ -17,6 +17,7 @@ export const guards: readonly string[] = [
   conformance('loopback'),
   conformance('saved-ruleset'),
   conformance('retry'),
+  conformance('port-filter'),
   ...['fence-port', 'steering', 'unprivileged', 'relay-connections', 'handover', 'spread'].map(
     conformance,
   ),

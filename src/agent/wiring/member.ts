@@ -102,6 +102,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     },
     responders: {
       ...ebpfResponders,
+      create: (log, isStaged) => ebpfResponders.create(log, isStaged, config.filterServicePorts),
       marker: spreadMarker(paths.dataDir),
       soleRecord: soleRecord(paths.dataDir),
     },

@@ -12,7 +12,7 @@
 
 #include <linux/pkt_cls.h>
 
-/* relay.bpf.c uses 0x4841 to 0x4844. */
+/* relay.bpf.c uses 0x4841 to 0x4845, and the responder's port-filter.h uses 0x4850. */
 #define TC_INDEX_REDIRECTED 0x484f
 
 static __always_inline void tag_redirected(struct __sk_buff *skb) {

@@ -13,9 +13,12 @@
  */
 #define MAX_HOPS 4
 
-/* The verdict for a packet to `vip` that has passed the fence. */
+/*
+ * The verdict for a packet to `vip` that has passed the fence. `if_unknown` is the verdict for a TCP
+ * packet whose connection is not recorded here, and that goes to no other member.
+ */
 static __always_inline int hand_over(struct __sk_buff *skb, struct handover *handover,
-                                     struct ip_address vip) {
+                                     struct ip_address vip, int if_unknown) {
   struct packet packet = {.flow.vip = vip};
   if (!parse_packet(skb, &packet))
     return TC_ACT_UNSPEC;
@@ -38,7 +41,7 @@ static __always_inline int hand_over(struct __sk_buff *skb, struct handover *han
     hop.ttl = (ttl < MIN_TTL + MAX_HOPS ? ttl : MIN_TTL + MAX_HOPS) - 1;
   }
   if (packet.protocol != IPPROTO_TCP || packet.flags & IS_LATER_FRAGMENT ||
-      is_local(handover, &packet) || !hop.mac)
+      is_local(handover, &packet))
     return TC_ACT_UNSPEC;
-  return pass_on(skb, handover, &packet, hop);
+  return hop.mac ? pass_on(skb, handover, &packet, hop) : if_unknown;
 }

@@ -12,10 +12,20 @@ import { Errno, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
 import { keyOf } from './handover.ts';
 
-/** Mirrored in responder.bpf.c. */
+/** Mirrored in port-filter.h. */
 const PORTS_PER_BLOCK = 16_384;
 const BLOCK_BYTES = PORTS_PER_BLOCK / 8;
-const PROTOCOLS: Readonly<Record<string, number>> = { tcp: 6, udp: 17, sctp: 132 };
+/**
+ * Stands in for the protocol of a TCP port that its Service no longer lists. The responder lets the
+ * open connections of such a port through, but no new ones.
+ */
+const formerTcp = 'former-tcp';
+const PROTOCOLS: Readonly<Record<string, number>> = {
+  tcp: 6,
+  udp: 17,
+  sctp: 132,
+  [formerTcp]: 256,
+};
 const BLOCKS_PER_VIP = (Object.keys(PROTOCOLS).length * 65_536) / PORTS_PER_BLOCK;
 
 /**
@@ -52,9 +62,18 @@ export class OpenPorts {
     });
   }
 
-  /** Opens exactly these ports of a VIP. */
+  /** Lets all ports and protocols of all VIPs through, for as long as the map exists. */
+  disableFilter(): void {
+    updateMap(this.map, Buffer.alloc(KEY_BYTES + 8), Buffer.alloc(BLOCK_BYTES));
+  }
+
+  /**
+   * Opens exactly these ports of a VIP to new connections. The VIP's former TCP ports are
+   * remembered until `ports` is empty, which means that this host has given up the VIP.
+   */
   set(address: string, ports: readonly OpenPort[]): void {
-    const wanted = Map.groupBy(ports, blockOf);
+    const former = formerPorts(this.#blocks.get(address), ports);
+    const wanted = Map.groupBy([...former, ...ports], blockOf);
     const isFullyOpen = (id: number): boolean =>
       this.#replying.has(address) && REPLY_BLOCKS.includes(id);
     // `known` is our copy of the kernel's entries. It is changed after each single map update, so
@@ -90,6 +109,14 @@ export class OpenPorts {
         updateMap(this.map, blockKey(address, id), Buffer.alloc(BLOCK_BYTES, 0xff));
     }
   }
+}
+
+function formerPorts(before: Blocks | undefined, ports: readonly OpenPort[]): OpenPort[] {
+  if (before === undefined || ports.length === 0) return [];
+  const tcpPortsOf = (all: readonly OpenPort[]): Set<number> =>
+    new Set(all.filter((it) => ['tcp', formerTcp].includes(it.protocol)).map(({ port }) => port));
+  const former = tcpPortsOf([...before.values()].flat()).difference(tcpPortsOf(ports));
+  return [...former].map((port) => ({ protocol: formerTcp, port }));
 }
 
 function blockOf({ protocol, port }: OpenPort): number {

@@ -15,6 +15,7 @@
 #define TCP_FIN 0x01
 #define TCP_SYN 0x02
 #define TCP_RST 0x04
+#define TCP_ACK 0x10
 /* In `flags`, beyond those of TCP. */
 #define IS_FRAGMENT 0x100
 #define IS_LATER_FRAGMENT 0x200

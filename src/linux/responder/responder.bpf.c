@@ -1,13 +1,14 @@
 /*
  * Answers ARP, NDP and ping for Service VIPs until a deadline, and then fences them. They are not
  * addresses of the host, so nothing answers for them without this program. Packets to a Service's
- * ports continue to kube-proxy's rules; those to other ports are dropped.
+ * ports continue to kube-proxy's rules; port-filter.h decides about the others.
  */
 #include "../bpf/common.h"
 #include "../bpf/deadline.h"
 #include "echo.h"
 #include "fields.h"
 #include "handover.h"
+#include "port-filter.h"
 
 #include <linux/if_packet.h>
 
@@ -22,7 +23,6 @@
 #define ARP_TARGET_MAC 18
 #define ICMPV6_CHECKSUM (ICMPV6_TYPE + 2)
 
-#define DESTINATION_PORT 2
 #define ARP_FRAME_SIZE 42
 #define NA_FRAME_SIZE 86
 
@@ -38,14 +38,6 @@ struct service_vip {
   __u8 reply[NA_FRAME_SIZE];
 };
 
-/* Mirrored in open-ports.ts. */
-#define PORTS_PER_BLOCK 16384
-
-struct port_key {
-  struct ip_address address;
-  __u64 protocol_and_block;
-};
-
 struct link_key {
   struct ip_address address;
   __u64 ifindex;
@@ -55,8 +47,6 @@ struct link_key {
 extern struct bpf_map vips;
 /* Hash: struct link_key -> the reply on a further interface of the VIP. */
 extern struct bpf_map replies;
-/* Hash: struct port_key -> a bitmap of PORTS_PER_BLOCK ports. */
-extern struct bpf_map ports;
 /* Hash: struct ip_address -> MAC of another host that claimed it. The agent drains it. */
 extern struct bpf_map claims;
 /* Hash: struct ip_address -> __u32, for the VIPs that may be held without a grant. */
@@ -114,15 +104,6 @@ static __always_inline void note_claim(struct ip_address address, __u64 mac) {
     vip->ifindex = 0;
 }
 
-/* Whether a packet whose transport header is at `offset` is for a Service's port. */
-static __always_inline bool is_open(struct __sk_buff *skb, struct ip_address address, __u8 protocol,
-                                    __u32 offset) {
-  __u64 port = opaque(load_u16(skb, offset + DESTINATION_PORT));
-  struct port_key key = {address, pack_u32(protocol, port / PORTS_PER_BLOCK)};
-  const __u8 *block = bpf_map_lookup_elem(&ports, &key);
-  return block && block[port % PORTS_PER_BLOCK / 8] >> port % 8 & 1;
-}
-
 static __always_inline int receive_arp(struct __sk_buff *skb) {
   __u64 mac = load_field(skb, BPF_HDR_START_NET, ARP_SENDER_MAC, ETH_ALEN);
   __be32 sender = load_be32(skb, ARP_SENDER_IP);
@@ -148,11 +129,11 @@ static __always_inline int filter_ipv4(struct __sk_buff *skb, struct ip_address 
   __u32 offset = (load_u8(skb, 0) & 0xf) * 4;
   __u8 protocol = load_u8(skb, offsetof(struct iphdr, protocol));
   if (protocol != IPPROTO_ICMP)
-    return is_open(skb, address, protocol, offset) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+    return is_open(skb, address, protocol, offset) ? TC_ACT_UNSPEC : UNLISTED;
   __u8 type = load_u8(skb, offset);
   if (type == ICMP_ECHO && !(fragment & IP_MORE_FRAGMENTS) && is_held(address, vip))
     return answer_echo(skb, false, offset);
-  return is_icmp_error(false, type) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+  return is_icmp_error(false, type) ? TC_ACT_UNSPEC : UNLISTED;
 }
 
 /* The one's complement sum of the 16-bit words of `value`. */
@@ -209,11 +190,11 @@ static __always_inline int filter_ipv6(struct __sk_buff *skb, struct ip_address 
                                        const struct service_vip *vip) {
   __u8 protocol = load_u8(skb, offsetof(struct ipv6hdr, nexthdr));
   if (protocol != IPPROTO_ICMPV6)
-    return is_open_ipv6(skb, address, protocol) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+    return is_open_ipv6(skb, address, protocol) ? TC_ACT_UNSPEC : UNLISTED;
   __u8 type = load_u8(skb, ICMPV6_TYPE);
   if (type == ICMPV6_ECHO_REQUEST && is_held(address, vip))
     return answer_echo(skb, true, sizeof(struct ipv6hdr));
-  return is_icmp_error(true, type) ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+  return is_icmp_error(true, type) ? TC_ACT_UNSPEC : UNLISTED;
 }
 
 /* Returns 0 for another protocol. */
@@ -225,16 +206,24 @@ static __always_inline __u8 icmpv6_type(struct __sk_buff *skb) {
 static __always_inline int receive_ip(struct __sk_buff *skb, struct ip_address address) {
   const struct service_vip *vip = find(address);
   struct handover *handover = bpf_map_lookup_elem(&handovers, &address);
+  int if_unknown = TC_ACT_UNSPEC;
   if (vip) {
     /* A fenced host still serves the connections that the new holder spreads to it. */
     if (drops_traffic(address, vip) &&
         !(handover && handover->is_spread && peer_state(handover, load_source_mac(skb)) != NO_PEER))
       return TC_ACT_SHOT;
     int verdict = has_ipv6(skb) ? filter_ipv6(skb, address, vip) : filter_ipv4(skb, address, vip);
-    if (verdict != TC_ACT_UNSPEC)
+    if (verdict == UNLISTED) {
+      enum admission admission = admit_unlisted(skb, address);
+      if (admission == ADMIT_NEVER)
+        return TC_ACT_SHOT;
+      if (admission == ADMIT_IF_KNOWN)
+        if_unknown = TC_ACT_SHOT;
+      skb->tc_index = TC_INDEX_UNLISTED;
+    } else if (verdict != TC_ACT_UNSPEC)
       return verdict;
   }
-  return handover ? hand_over(skb, handover, address) : TC_ACT_UNSPEC;
+  return handover ? hand_over(skb, handover, address, opaque(if_unknown)) : if_unknown;
 }
 
 static __always_inline bool has_vlan(struct __sk_buff *skb) {
@@ -319,8 +308,22 @@ static __always_inline bool may_leave(struct __sk_buff *skb, struct ip_address a
   return !drops_traffic(address, vip) || (handover && handover->is_spread);
 }
 
+/*
+ * Whether the host is forwarding a packet for an unlisted port that no NAT rule has translated. If
+ * the VIP is routed, the router would send that packet back here, until its TTL runs out.
+ */
+static __always_inline bool would_loop(struct __sk_buff *skb) {
+  if (skb->tc_index != TC_INDEX_UNLISTED)
+    return false;
+  skb->tc_index = 0;
+  return find(has_ipv6(skb) ? load_ipv6(skb, offsetof(struct ipv6hdr, daddr))
+                            : load_ipv4(skb, offsetof(struct iphdr, daddr)));
+}
+
 SEC("tc")
 int responder_egress(struct __sk_buff *skb) {
+  if (would_loop(skb))
+    return TC_ACT_SHOT;
   struct ip_address address;
   if (skb->protocol == bpf_htons(ETH_P_ARP))
     address = load_ipv4(skb, ARP_SENDER_IP);

@@ -80,7 +80,7 @@ const HOLD_MODE_VALUES = { kept: 1, adopted: 2 } as const;
 const HOLD_MODE_SOLE = 4;
 
 export const ebpfResponders: ResponderHost = {
-  create: (log, isStaged) => new EbpfResponder(log, isStaged),
+  create: (log, isStaged, filtersPorts) => new EbpfResponder(log, isStaged, filtersPorts),
   sweep: () => void removeResponder(),
 };
 
@@ -164,8 +164,9 @@ class EbpfResponder implements Responder {
    */
   #isStaged: boolean;
 
-  constructor(log?: Logger, isStaged = false) {
+  constructor(log?: Logger, isStaged = false, filtersPorts = true) {
     this.#isStaged = isStaged;
+    if (!filtersPorts) this.#ports.disableFilter();
     this.#uplinks = new BridgeUplinks(this.#maps.handovers, this.#attached, log);
     this.egress = new NftEgress(this.#ports, log);
     if (isStaged) this.egress.inherit();

@@ -18,6 +18,11 @@ test('the settings get defaults and no identity, and flags override them', () =>
   });
 });
 
+test("the chart's `agentConfig` can turn the port filter off", () => {
+  const settings = parseAgentSettings('{"filterServicePorts":false}', 'file', noFlags);
+  assert.equal(settings.filterServicePorts, false);
+});
+
 test('settings that the agent would refuse are refused before the host joins', () => {
   for (const [text, message] of [
     ['', /empty/],
