@@ -128,6 +128,7 @@ export interface CheckStep {
     | 'routes'
     | 'network'
     | 'egress'
+    | 'data-ports'
     | 'return-route';
   /** The VIP; null for a step that concerns the whole Service. */
   readonly address: string | null;

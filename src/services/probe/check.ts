@@ -17,6 +17,7 @@ import {
   type ServiceCheck,
   type ServiceDescription,
 } from '../../cluster/service-probes.ts';
+import { dataPortAdvice } from '../../cluster/spec/data-ports.ts';
 import { RESTART_MS } from '../../cluster/spec/graceful-restart.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
@@ -135,6 +136,8 @@ export function checkOf(evidence: Evidence): ServiceCheck {
     for (const finding of egress ? egressSteps(egress) : [])
       steps.push({ step: 'egress', address, ...finding });
   }
+  const dataPorts = dataPortsStep(evidence);
+  if (dataPorts) steps.push({ step: 'data-ports', address: null, ...dataPorts });
   const firstFailure = steps.find(({ status }) => status === 'fail') ?? null;
   const verdict = firstFailure
     ? 'fail'
@@ -388,6 +391,18 @@ function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResul
       'so connections can fail if a pod has left that node since',
     `start the agent on ${names}, or wait up to ${RESTART_MS / 1_000} s until the routes expire`,
   );
+}
+
+/**
+ * Advice for a Service with the port of TFTP or FTP, and otherwise null. The step counts as skipped
+ * and not as a warning, because no probe can tell whether the server keeps to the listed ports.
+ */
+function dataPortsStep({ state, key, vips }: Evidence): StepResult | null {
+  const uses = vips.flatMap(
+    ({ status }) => state.services?.allocations.get(status.address)?.services ?? [],
+  );
+  const advice = dataPortAdvice(uses.find((it) => it.key === key)?.ports ?? []);
+  return advice === null ? null : skipped(advice);
 }
 
 /** One step for any egress problem of the whole VIP, and one for the source address of each pod. */

@@ -2,6 +2,7 @@
 import type { V1Service } from '@kubernetes/client-node';
 import { nowhere } from '../../../base/interface-selector.ts';
 import { ipFamily } from '../../../base/ip.ts';
+import { dataPortAdvice } from '../../../cluster/spec/data-ports.ts';
 import type { VipSpec } from '../../../cluster/spec/spec.ts';
 import { isUnread } from '../../../services/controller/annotations.ts';
 import { egressObstacle } from '../../../services/controller/egress.ts';
@@ -10,7 +11,7 @@ import { allocateWithVips, openVipsOf } from '../../../services/controller/vip-s
 import { type PoolDefaults, staticPools } from '../../kubernetes/kube-vip-pools.ts';
 import { type Field, unsupported } from '../../kubernetes/manifest.ts';
 import type { OldServices } from '../../kubernetes/services.ts';
-import { blocker, type Remark } from '../../source.ts';
+import { blocker, note, type Remark } from '../../source.ts';
 import { withVipServices } from './pool-edits.ts';
 
 /**
@@ -107,6 +108,8 @@ export function adoptionOf(
     else if (problem?.reason === 'InterfaceNotInPool' && old.defaults !== undefined)
       remarks.push(blocker(object, what, problem.message));
     else kept.push({ ...service, loadBalancerClass: object.at('spec', 'loadBalancerClass').text });
+    const advice = dataPortAdvice(service.ports);
+    if (advice !== null) remarks.push(note(object, what, advice));
     if (old.defaults === undefined) continue;
     remarks.push(...annotationFindings(object));
     const [why] = addresses.flatMap((address) => {
