@@ -81,7 +81,7 @@ export const areas: Readonly<Record<string, Suite>> = {
     setup: ['lab', 'kubernetes', 'old-kubernetes'],
     builds: [bundle],
     last: [
-      ...['continuity', 'controller', 'policies', 'resources', 'speakers'].map((name) =>
+      ...['continuity', 'controller', 'policies', 'ports', 'resources', 'speakers'].map((name) =>
         onKubernetes(olderKubernetes.services, `lab/services/${name}`),
       ),
       onKubernetes(
