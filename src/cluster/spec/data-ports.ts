@@ -21,6 +21,6 @@ export function dataPortAdvice(
   if (names.length === 0) return null;
   return (
     `${names.join(' and ')} may need ports that the Service does not list, which the VIP drops ` +
-    `by default; see ${manualPath('guides/services.md#ports-that-a-service-does-not-list')}`
+    `by default; see "Ports that a Service does not list" in ${manualPath('guides/services.md')}`
   );
 }

@@ -238,7 +238,7 @@ test('`service check` points a Service for TFTP or FTP to the guide', async () =
   };
   assert.match(
     String(await advice('boot')),
-    /^skipped: TFTP and passive FTP .*services\.md#[\w-]+$/,
+    /^skipped: TFTP and passive FTP .*guides\/services\.md$/,
   );
   assert.deepEqual(await advice('early'), []);
 });

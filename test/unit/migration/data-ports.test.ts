@@ -18,10 +18,14 @@ test('a Service with UDP port 69 or TCP port 21 gets a note, and keeps its addre
   const { kept, remarks } = adoptionOf(old, objects, new Set());
   assert.equal(kept.length, 4);
   assert.deepEqual(
-    remarks.map(({ what, why, blocking }) => [what, why.replace(/ may need .*#/, ': '), blocking]),
+    remarks.map(({ what, why, blocking }) => [
+      what,
+      why.replace(/ may need .* in /, ': '),
+      blocking,
+    ]),
     [
-      ['Service boot/tftp', 'TFTP: ports-that-a-service-does-not-list', false],
-      ['Service boot/ftp', 'passive FTP: ports-that-a-service-does-not-list', false],
+      ['Service boot/tftp', 'TFTP: docs/guides/services.md', false],
+      ['Service boot/ftp', 'passive FTP: docs/guides/services.md', false],
     ],
   );
 });
