@@ -49,6 +49,16 @@ function onKubernetes(version: string, file: string, titles?: string): string {
   return `env KUBERNETES_VERSION=${version} ${command} test/${file}.test.ts`;
 }
 
+const servicesOnOlderKubernetes = [
+  'continuity',
+  'controller',
+  'kube-proxy-changes',
+  'policies',
+  'ports',
+  'resources',
+  'speakers',
+] as const;
+
 /** Every test file belongs to exactly one area. */
 export const areas: Readonly<Record<string, Suite>> = {
   unit: { setup: ['unit'], gates: [quickChecks], covers: [...unitFiles, 'tidy'] },
@@ -81,7 +91,7 @@ export const areas: Readonly<Record<string, Suite>> = {
     setup: ['lab', 'kubernetes', 'old-kubernetes'],
     builds: [bundle],
     last: [
-      ...['continuity', 'controller', 'policies', 'ports', 'resources', 'speakers'].map((name) =>
+      ...servicesOnOlderKubernetes.map((name) =>
         onKubernetes(olderKubernetes.services, `lab/services/${name}`),
       ),
       onKubernetes(
@@ -130,6 +140,7 @@ export const core: Suite = {
     'kubernetes/chart',
     'kubernetes/kubeadm',
     'lab/balancing/relay',
+    'lab/balancing/two-faults',
     'lab/bgp/sessions',
     'lab/failover/default-timing',
     'lab/failover/failover',
@@ -141,6 +152,11 @@ export const core: Suite = {
   ],
   only: {
     'conformance/nft-versions': ['1.0.6 lists every table that nft 1.1.3'],
+    'lab/balancing/two-faults': [
+      'a follower is stopped, and its own server is unready',
+      'the holder is killed, and the third server is hung',
+      'all programs of a follower hang',
+    ],
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
     // The newest release, and one with an earlier state format.
