@@ -356,8 +356,19 @@ export const exceptions: readonly Exception[] = [
       faultsOfAcceptor(violation, history).some(
         ({ step, from }) => step?.kind === 'lost-quorum' && from < FIRST_SELF_TEST_MS,
       ) &&
-      !within(history.samples, { since: 0, at: violation.at }).some(({ warnings }) =>
-        warnings.some((it) => it.includes('anti-spoofing filter')),
+      !isFilterReported(history, violation.at),
+  },
+  {
+    name: 'If an agent stops or hangs before the first self-test, a filter hangs the connections of its host',
+    rules: [12],
+    limit: 'docs/design/probes.md#effects',
+    applies: (violation, history) =>
+      currentState(history).network === 'anti-spoofing' &&
+      faultsOfAcceptor(violation, history).some(
+        ({ step, from }) =>
+          (step?.kind === 'stopped-agent' || step?.kind === 'hung-agent') &&
+          from < FIRST_SELF_TEST_MS &&
+          !isFilterReported(history, from),
       ),
   },
   {
@@ -399,7 +410,7 @@ export const exceptions: readonly Exception[] = [
     // The lab has no watchdog, so its agents stay frozen for longer than real ones.
     name: 'The clients on a member use the rules of its hung agent until the watchdog ends that agent',
     rules: [13],
-    limit: 'docs/reference/failures.md#hang',
+    limit: 'docs/design/data-paths.md#when-a-member-has-no-agent',
     applies: (violation, history) => {
       const { client } = violation;
       const { clientNode } = currentState(history);
@@ -413,6 +424,12 @@ export const exceptions: readonly Exception[] = [
     },
   },
 ];
+
+function isFilterReported({ samples }: History, at: number): boolean {
+  return within(samples, { since: 0, at }).some(({ warnings }) =>
+    warnings.some((it) => it.includes('anti-spoofing filter')),
+  );
+}
 
 /** Whether an outside client reaches a node that does not forward, where the probe is blind. */
 function isDroppedUnnoticed(violation: Violation, history: History): boolean {

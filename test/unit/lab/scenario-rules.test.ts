@@ -658,21 +658,24 @@ test('an idle connection that sends must get a reply or a reset', () => {
 });
 
 test('rule 12 excuses a filter only before the first self-test has found it', () => {
-  const lost: Step = { kind: 'lost-quorum', host: 'n1', overlaps: false };
-  const rulesAfter = (from: number, warnings: string[]): number[] => {
+  const rulesAfter = (kind: Fault['kind'], from: number, warnings: string[]): number[] => {
     const history = historyOf({
       seconds: 40,
       n2: () => ({ warnings }),
-      steps: [[lost, from, null]],
+      steps: [[{ kind, host: 'n2', overlaps: false }, from, null]],
       states: [[{ network: 'anti-spoofing' }, 0]],
     });
     const times = { openedAt: 1_000, at: 30_000, answeredAt: null };
     history.wakes.push({ client: service, server: 'n2', ...times });
     return findings(history).map(({ rule }) => rule);
   };
-  assert.deepEqual(rulesAfter(5, []), []);
-  assert.deepEqual(rulesAfter(5, ['an anti-spoofing filter drops the client packets']), [12]);
-  assert.deepEqual(rulesAfter(25, []), [12]);
+  const found = ['an anti-spoofing filter drops the client packets'];
+  for (const kind of ['lost-quorum', 'stopped-agent', 'hung-agent'] as const) {
+    assert.deepEqual(rulesAfter(kind, 5, []), [], kind);
+    assert.deepEqual(rulesAfter(kind, 5, found), [12], kind);
+    assert.deepEqual(rulesAfter(kind, 25, []), [12], kind);
+  }
+  assert.deepEqual(rulesAfter('power', 5, []), [12]);
 });
 
 test('rule 12 excuses an earlier holder only without a pod, and with its connections', () => {
