@@ -74,7 +74,8 @@ export function matchNodes(
  *
  * A Node of another host can match a member too, for example if all Nodes have the same ExternalIP.
  * The member must not move there when its own Node fails. So once the rules have chosen a Node,
- * another Node counts only if it also has the address of the chosen Node's kubelet.
+ * another Node counts only if it also has the address of the chosen Node's kubelet. If they
+ * have chosen none, the matching Nodes count only if all their kubelets have the same address.
  */
 function candidatesOf(
   member: MemberHost,
@@ -83,7 +84,9 @@ function candidatesOf(
 ): readonly KnownNode[] {
   if (matched === undefined) {
     const byRule = rules.map((matches) => free.filter((node) => matches(node, member)));
-    return byRule.find(({ length }) => length > 0) ?? [];
+    const found = byRule.find(({ length }) => length > 0) ?? [];
+    const hosts = new Set(found.map(({ name, kubelet }) => kubelet?.address ?? name));
+    return hosts.size === 1 ? found : [];
   }
   const onSameHost = free.filter(({ addresses }) =>
     addresses.some((address) => address === matched.kubelet?.address),

@@ -170,3 +170,19 @@ test("a member whose Node is not ready does not take another host's Node", () =>
     assert.deepEqual(found.ambiguousMembers, []);
   }
 });
+
+test('a member that matches the Nodes of several hosts gets none of them', () => {
+  for (const ready of ['True', 'Unknown'] as const) {
+    for (const both of [
+      // n1 is a gateway without a kubelet, and its address is each Node's ExternalIP.
+      [
+        registered('a', ready, '10.1.0.1', '10.0.0.1'),
+        registered('b', 'True', '10.1.0.2', '10.0.0.1'),
+      ],
+      [registered('n1.east', ready, '10.1.0.1'), registered('n1.west', 'True', '10.5.0.1')],
+    ]) {
+      const found = new Topology(members, both, []);
+      assert.deepEqual([found.nodeOf('n1'), found.ambiguousMembers], [undefined, []]);
+    }
+  }
+});
