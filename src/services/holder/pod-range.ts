@@ -41,7 +41,7 @@ export interface PodRangeDeps {
   readonly endpointMap: () => Uint8Array | null;
 }
 
-/** Reads nothing while this host holds no VIP with a Service. */
+/** Reads nothing while this host holds no VIP with a `Local` Service. */
 export class PodRange {
   readonly #deps: PodRangeDeps;
   /** The subnets that kube-proxy took for pods at the last reading. Empty if that failed. */
@@ -55,7 +55,7 @@ export class PodRange {
   }
 
   alarms(): readonly Detection[] {
-    const held = this.#deps.held();
+    const held = this.#deps.held().filter(({ localMembers }) => localMembers !== null);
     if (held.length === 0) {
       this.#ranges = [];
       return [];
@@ -135,8 +135,7 @@ export class PodRange {
   }
 
   #hasPodsElsewhere({ address, localMembers }: Allocation): boolean {
-    if (localMembers === null) return false;
-    const hasOtherMember = localMembers.some((id) => id !== this.#deps.selfId);
+    const hasOtherMember = localMembers?.some((id) => id !== this.#deps.selfId);
     return hasOtherMember || this.#vipsWithSeveralNodes().has(address);
   }
 

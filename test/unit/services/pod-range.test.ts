@@ -63,7 +63,10 @@ test('only a Local Service with pods elsewhere changes the verdict', async () =>
   const vips = ['192.168.1.200'];
   assert.match((await check(wide, vips, both)).text, /^degraded .* 192.168.1.0\/24 on eth0/);
   assert.match((await check(wide, vips, ['n1'])).text, /^advice /);
-  assert.match((await check(wide, vips, null)).text, /^advice /);
+});
+
+test("without a Local Service, kube-proxy's settings are not read", async () => {
+  assert.deepEqual(await check(wide, ['192.168.1.200'], null), { text: '', reads: 0 });
 });
 
 test("only the VIPs on the range's network are named", async () => {
