@@ -8,6 +8,7 @@ import type { ControllerConfig } from './protocol.ts';
 
 const FIRST_CHECK_MS: Millis = 5_000;
 const MAX_CHECK_MS: Millis = 300_000;
+const MAX_SWITCHES = 3;
 /** A read that needs etcd, so it fails if the API server hangs or has lost etcd. */
 export const healthPath = '/api/v1/services?limit=1';
 
@@ -34,6 +35,8 @@ export class ApiServers {
   /** The URL of the server that has just passed the check, until `targets` has put it first. */
   #answered: string | null = null;
   #switchedAt: Millis = Number.NEGATIVE_INFINITY;
+  /** How many switches in a row have soon led back to the connection's own URL. */
+  #switches = 0;
 
   constructor(deps: ApiServersDeps) {
     this.#deps = deps;
@@ -51,10 +54,17 @@ export class ApiServers {
    * For a session at the connection's own URL: resolves once another session should replace it, or
    * once it has ended. The servers' own addresses may be unreachable from this host, so the session
    * goes on until one of them has answered.
+   *
+   * No Service gets an address during a failed switch, which may take several timeouts. So after a
+   * few of those, this never resolves, and the session stays.
    */
   async untilDirect(isOpen: () => boolean): Promise<void> {
     const { clock, config } = this.#deps;
-    if (clock.now() - this.#switchedAt > MAX_CHECK_MS) this.#backoff.reset();
+    if (clock.now() - this.#switchedAt > MAX_CHECK_MS) {
+      this.#backoff.reset();
+      this.#switches = 0;
+    }
+    if (this.#switches >= MAX_SWITCHES) return Promise.withResolvers<void>().promise;
     while (isOpen()) {
       await sleep(clock, this.#backoff.next());
       const direct = this.#direct();
@@ -64,6 +74,7 @@ export class ApiServers {
         if (!hasAnswered || !isOpen()) continue;
         this.#answered = target.server;
         this.#switchedAt = clock.now();
+        this.#switches++;
         return;
       }
     }

@@ -312,12 +312,12 @@ test("the load balancer is kept while the servers' addresses are unreachable", a
   assert.equal(fixture.controller.report().server, 'https://first:1');
 });
 
-test('servers that pass the check but fail each session are tried with backoff', async () => {
+test('servers that pass the check but fail each session are tried only three times', async () => {
   const fixture = await throughBalancer((url) =>
     !url.includes('vip') && url.includes('/nodes') ? new Error() : undefined,
   );
   await fixture.run(600);
   assert.equal(fixture.controller.report().server, 'https://vip');
-  // After 5, 10, 20, 40, 80 and 160 s, both servers and then the load balancer are listed.
-  assert.equal(fixture.timesOf(lists).length, 1 + 6 * 3);
+  // After 5, 10 and 20 s, both servers and then the load balancer are listed.
+  assert.equal(fixture.timesOf(lists).length, 1 + 3 * 3);
 });
