@@ -7,7 +7,10 @@ export const tooManyPortsRemedy =
 
 /** Completes a sentence that begins with the Service. */
 export function closedPortsText(ranges: string): string {
-  return `has more ports than an address admits, so these are closed: ${ranges}`;
+  return (
+    'has more ports than an address admits; unless its holder has `filterServicePorts: false`, ' +
+    `these are closed: ${ranges}`
+  );
 }
 
 /** One finding about kube-proxy's pod range covers the VIPs of one pool and address family. */

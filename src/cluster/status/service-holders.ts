@@ -143,7 +143,10 @@ function byAssignment(context: Context, vip: Allocation): Holding {
 function whyUnassigned({ view, local, names, problems }: Context, vip: Allocation): string {
   const { address, pool, localMembers, selectedMembers } = vip;
   if (localMembers?.every((id) => !names.has(id))) {
-    return `no ready endpoint is on a member; ${speakerRemedy(local, 'their nodes')}`;
+    return (
+      'no ready endpoint is on a member; if a renamed host has two Nodes, delete the stale one; ' +
+      `otherwise, ${speakerRemedy(local, 'their nodes')}`
+    );
   }
   const unselected = selectionProblem(vip);
   if (unselected !== null) return unselected;
