@@ -120,20 +120,20 @@ test('pods form a cluster and keep its identity', async (t) => {
     assert.equal((await n2.fetch('http://127.0.0.1:7555/readyz')).body.trim(), 'ok');
   });
 
+  // This needs n1 as the sole voter, so it comes before the swap. In the swap, n1 may promote both
+  // learners before it leaves, and then neither of them has a quorum alone.
+  await step('members that were removed while they were down join again', async () => {
+    await Promise.all([release.stop(n2), release.stop(n3)]);
+    for (const { name } of [n2, n3]) await n1.must(['member', 'remove', name]);
+    await Promise.all([release.start(n2, 'voter'), release.start(n3, 'speaker')]);
+    await untilRoles(lab.hosts, usual);
+  });
+
   await step('the sole voter and a speaker swap their roles', async () => {
     await Promise.all([release.label('n1', 'speaker'), release.label('n3', 'voter')]);
     await Promise.all([release.start(n1, 'speaker'), release.start(n3, 'voter')]);
     await untilRoles(lab.hosts, 'n1 speaker, n2 voter, n3 voter');
     assert.ok(!existsSync(join(n1.dataDir, 'pki/ca.key')));
-  });
-
-  await step('members that were removed while they were down join again', async () => {
-    const leader = (await askStatus(n2)).cluster.leader === 'n2' ? n2 : n3;
-    const learner = leader === n2 ? n3 : n2;
-    await Promise.all([release.stop(n1), release.stop(learner)]);
-    for (const { name } of [n1, learner]) await leader.must(['member', 'remove', name]);
-    await Promise.all([release.start(n1, 'speaker'), release.start(learner, 'voter')]);
-    await untilRoles(lab.hosts, 'n1 speaker, n2 voter, n3 voter');
   });
 
   await step('only deleting the record allows a new cluster, which a speaker follows', async () => {
