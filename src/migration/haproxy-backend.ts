@@ -38,7 +38,6 @@ const notedOptions: ReadonlyMap<string, string> = new Map([
 
 const blockingOptions: ReadonlyMap<string, string> = new Map([
   ['crt', 'the health check sends no client certificate unless you set healthCheck.certFile'],
-  ['check-sni', 'the health check does not send this name unless you set healthCheck.serverName'],
   ['on-marked-up', 'connections to a backup server stay open when a primary server recovers'],
 ]);
 

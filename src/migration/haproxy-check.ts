@@ -32,6 +32,8 @@ const sendOptions: OptionSyntax = {
   takesValue: keywords('meth uri ver comment'),
 };
 const kubernetesPath = /^\/(?:healthz|readyz|livez)$/;
+const noServerName =
+  'the health check does not send this name unless you set healthCheck.serverName';
 const noHandshake = 'becomes a TCP check, without a TLS handshake';
 
 export function probeOf(backend: ProxySection, findings: Findings): Probe {
@@ -160,8 +162,11 @@ export function checkOf(server: CheckedServer, probe: Probe, findings: Findings)
   const inherits = connect === null || connect.has('default');
   const isTls = connect?.has('ssl') || (inherits && options.has('check-ssl'));
   if (isTls && http === null) findings.note(server, 'check-ssl', noHandshake);
-  if (isTls && http?.host !== undefined && !options.has('check-sni'))
+  const sni = options.get('check-sni');
+  const hostName = isTls ? http?.host?.replace(/:\d+$/, '') : undefined;
+  if (sni === undefined && hostName !== undefined)
     findings.note(server, 'health check', 'also sends the name in its Host header as SNI');
+  if (sni !== undefined && sni !== hostName) findings.block(server, 'check-sni', noServerName);
   const portText = connect?.get('port') ?? options.get('port');
   const port = portText === undefined ? null : valid('port', portNumber(portText));
   const sendsProxy = options.has('send-proxy') || options.has('send-proxy-v2');

@@ -60,6 +60,12 @@ test('HAProxy: a note says that a check with TLS also sends the host as SNI', ()
   assert.ok(plan.remarks.some(({ why }) => why.includes('SNI')));
 });
 
+test('HAProxy: check-sni blocks only if the Host header has another name', () => {
+  const check = 'option httpchk GET /up\nhttp-check send hdr Host a.example:8443';
+  assert.deepEqual(blockers(haproxy(check, 'check-ssl check-sni a.example')), []);
+  assert.deepEqual(blockers(haproxy(check, 'check-ssl check-sni b.example')), ['5 check-sni']);
+});
+
 test('keepalived: the innermost virtualhost is the host', () => {
   const lines = ['a', 'b', 'c', 'd'].map((name) => `virtualhost ${name}.example`);
   const others = blockers(keepalived('')).length;
