@@ -8,10 +8,12 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { after, test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { defined } from '../../src/base/assert.ts';
 import { ipChecksum } from '../../src/base/ip-checksum.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { Conntrack } from '../../src/linux/netlink/conntrack.ts';
+import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
 import { endUntranslated } from '../../src/linux/netlink/untranslated.ts';
 import { nftSync } from '../../src/linux/nftables/nft.ts';
 import { decodePacket, encodeFrame, TcpFlag } from '../../src/linux/packets/self-test-packets.ts';
@@ -162,3 +164,12 @@ for (const { vip, client, host, type, family } of families) {
     assert.deepEqual(left.sort(), [translated, answered, unlisted]);
   });
 }
+
+// The kernel makes close(2) on a netfilter socket wait for any nftables transaction, such as the one
+// in which kube-proxy is writing the new Service's rule. The agent could renew nothing meanwhile.
+test('the search for untranslated entries closes no socket', async (t) => {
+  const close = t.mock.method(NetlinkSocket.prototype, 'close');
+  await endUntranslated(new Map(families.map(({ vip }) => [vip, tcp(80)])));
+  await setImmediate();
+  assert.equal(close.mock.callCount(), 0);
+});

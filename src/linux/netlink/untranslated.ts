@@ -4,6 +4,13 @@ import type { OpenPort } from '../../vip/responder.ts';
 import { type Connection, Conntrack, isTranslated } from './conntrack.ts';
 
 /**
+ * Opened on first use, and never closed. Closing a netfilter socket blocks the thread until any
+ * nftables transaction in progress has ended, and kube-proxy is likely to be writing its rules now.
+ * With a thousand Services, that can outlast a lease or a grant.
+ */
+let conntrack: Conntrack | undefined;
+
+/**
  * Deletes the TCP and UDP entries for these ports of these addresses that have neither DNAT nor a
  * reply, and returns their number. The connections that pods open from a VIP (egress) do not match,
  * because the VIP is not their original destination.
@@ -18,16 +25,12 @@ export async function endUntranslated(
       ports.get(to.address)?.some((it) => it.protocol === protocol && it.port === to.port) === true
     );
   };
-  const conntrack = new Conntrack();
+  conntrack ??= new Conntrack();
   let count = 0;
-  try {
-    for (const family of new Set([...ports.keys()].flatMap((it) => ipFamily(it) ?? []))) {
-      const stuck = await conntrack.find(family, 'unanswered', isStuck);
-      await conntrack.drop(stuck);
-      count += stuck.length;
-    }
-  } finally {
-    conntrack.close();
+  for (const family of new Set([...ports.keys()].flatMap((it) => ipFamily(it) ?? []))) {
+    const stuck = await conntrack.find(family, 'unanswered', isStuck);
+    await conntrack.drop(stuck);
+    count += stuck.length;
   }
   return count;
 }
