@@ -165,8 +165,8 @@ for (const { vip, client, host, type, family } of families) {
   });
 }
 
-// The kernel makes close(2) on a netfilter socket wait for any nftables transaction, such as the one
-// in which kube-proxy is writing the new Service's rule. The agent could renew nothing meanwhile.
+// The kernel makes close(2) on a netfilter socket wait for any nftables transaction, such as the
+// one in which kube-proxy writes the new Service's rule. The agent could renew nothing meanwhile.
 test('the search for untranslated entries closes no socket', async (t) => {
   const close = t.mock.method(NetlinkSocket.prototype, 'close');
   await endUntranslated(new Map(families.map(({ vip }) => [vip, tcp(80)])));
