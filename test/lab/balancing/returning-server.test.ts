@@ -1,7 +1,7 @@
 /**
  * After an outage of all servers, the holder may see one return before that server's own host does.
- * That host declines the relay's self-test until its next health check. If the holder left the relay
- * for that reason, the next move of the VIP would reset all clients that have just reconnected.
+ * That host declines the relay's self-test until its next health check. If the holder left the
+ * relay for that reason, the next move of the VIP would reset the clients that have reconnected.
  */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -39,8 +39,8 @@ async function untilSeen(observer: Host, host: Host, isUp: boolean): Promise<voi
 
 /**
  * Stops all servers and starts the one on `host` again. Resolves with whether the holder saw it
- * return before `host` did. An agent checks a server at once when it loses its connection to it, and
- * counts the interval from there. So the holder is made to lose its connection half an interval
+ * return before `host` did. An agent checks a server at once when it loses its connection to it,
+ * and counts the interval from there. So the holder is made to lose its connection half an interval
  * earlier than `host`.
  */
 async function restartOneServer(scene: Scene, host: Host, holder: Host): Promise<boolean> {
