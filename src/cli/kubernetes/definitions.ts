@@ -10,7 +10,10 @@ import { withKubeconfig } from '../../services/controller/setup.ts';
 
 const POLL_MS: Millis = 250;
 
-/** Only warns after the timeout, because the connection works without the CRDs. */
+/**
+ * Only warns if the wait fails, because the connection is made by now and works without the CRDs.
+ * For example, the kubeconfig's user may be allowed to create CRDs but not to read them.
+ */
 export function untilEstablished(
   { clock, terminal }: Context,
   kubeconfig: string,
@@ -30,6 +33,9 @@ export function untilEstablished(
         await sleep(clock, POLL_MS);
       }
     }
+  }).catch((error: unknown) => {
+    const reason = error instanceof Error ? error.message : String(error);
+    terminal.err(`warning: Kubernetes may not serve the CRDs yet: ${reason}\n`);
   });
 }
 
