@@ -164,7 +164,7 @@ export const rules: readonly Rule[] = [
       'cluster/state/vip-services.ts',
       'type @kubernetes/client-node',
       '@kubernetes/client-node/dist/config.js',
-      '@kubernetes/client-node/dist/exec_auth.js',
+      'linux/process/attached-command.ts',
       'type node:http',
       'node:https',
       'node:util',

@@ -1,13 +1,13 @@
 /**
  * Runs a kubeconfig's credential plugin (`exec`) as kubectl does. A plugin for single sign-on may
- * print a login code and wait, or ask for a password. The client library starts the plugin and
- * keeps its credentials until they expire, but by itself it gives the plugin no terminal, so the
- * command would hang without a word.
+ * print a login code and wait, or ask for a password. The client library could run the plugin too,
+ * but it gives the plugin no terminal, so the command would hang without a word.
  */
 import type { RequestOptions } from 'node:https';
 import { isAbsolute, resolve } from 'node:path';
-import { ExecAuth } from '@kubernetes/client-node/dist/exec_auth.js';
-import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
+import { systemClock } from '../../base/clock.ts';
+import { describeError, OperatingError } from '../../base/errors.ts';
+import { readAttached } from '../../linux/process/attached-command.ts';
 import type { Target } from './client.ts';
 
 /** A user's `exec` in a kubeconfig. */
@@ -21,14 +21,12 @@ export interface PluginSettings {
   readonly provideClusterInfo?: boolean;
 }
 
-interface PluginProcess {
-  readonly stderr: NodeJS.ReadableStream;
-  readonly exitCode: number | null;
-}
-
-/** The private field of `ExecAuth` through which it starts a plugin. */
-interface Starter {
-  execFn: (command: string, args: unknown, options: object) => PluginProcess;
+/** The `status` of the ExecCredential that a plugin prints. */
+interface Credentials {
+  readonly token?: string;
+  readonly clientCertificateData?: string;
+  readonly clientKeyData?: string;
+  readonly expirationTimestamp?: string | null;
 }
 
 /** A command loads its kubeconfig several times, and should still ask for only one login. */
@@ -53,24 +51,15 @@ export function credentialPlugin(
 class CredentialPlugin {
   readonly #settings: PluginSettings;
   readonly #target: Target;
-  readonly #library = new ExecAuth();
   readonly #isInteractive: boolean;
-  #latest: PluginProcess | null = null;
+  #latest: Credentials | null = null;
   /** Shared by all requests that need credentials while the plugin runs. */
-  #pending: Promise<RequestOptions> | null = null;
+  #pending: Promise<Credentials> | null = null;
 
   constructor(settings: PluginSettings, target: Target) {
     this.#settings = settings;
     this.#target = target;
     this.#isInteractive = settings.interactiveMode !== 'Never' && process.stdin.isTTY === true;
-    const starter = this.#library as unknown as Starter;
-    const start = starter.execFn;
-    starter.execFn = (command, args, options) => {
-      const stdio = [this.#isInteractive ? 'inherit' : 'ignore', 'pipe', 'pipe'];
-      this.#latest = start(command, args, { ...options, stdio });
-      this.#latest.stderr.pipe(process.stderr, { end: false });
-      return this.#latest;
-    };
   }
 
   isAuthProvider(): boolean {
@@ -78,30 +67,35 @@ class CredentialPlugin {
   }
 
   async applyAuthentication(_user: unknown, options: RequestOptions): Promise<void> {
-    this.#pending ??= this.#credentials().finally(() => {
-      this.#pending = null;
-    });
-    const { headers, ...certificate } = await this.#pending;
-    Object.assign(options, certificate, { headers: { ...options.headers, ...headers } });
+    if (this.#latest === null || hasExpired(this.#latest)) {
+      this.#pending ??= this.#run().finally(() => {
+        this.#pending = null;
+      });
+      this.#latest = await this.#pending;
+    }
+    const { token, clientCertificateData: cert, clientKeyData: key } = this.#latest;
+    if (token) options.headers = { ...options.headers, authorization: `Bearer ${token}` };
+    if (cert) Object.assign(options, { cert, key });
   }
 
-  async #credentials(): Promise<RequestOptions> {
-    if (this.#settings.interactiveMode === 'Always' && !this.#isInteractive)
-      throw this.#failed('needs a terminal', 'run this command in one');
-    const info = { name: 'KUBERNETES_EXEC_INFO', value: JSON.stringify(this.#request()) };
-    const exec = { ...this.#settings, env: [...(this.#settings.env ?? []), info] };
-    const credentials: RequestOptions = {};
-    try {
-      await this.#library.applyAuthentication({ name: 'user', exec }, credentials);
-    } catch (error) {
-      if (errorCode(error) !== undefined)
-        throw this.#failed(`cannot start: ${describeError(error)}`, this.#settings.installHint);
-      // Other errors of the library quote the plugin's output, which may contain a token.
-      const status = this.#latest?.exitCode;
-      if (status) throw this.#failed(`exited with status ${status}`);
-    }
-    if (Object.keys(credentials).length === 0) throw this.#failed('printed no credentials');
-    return credentials;
+  /**
+   * kubectl refuses to run a plugin with `interactiveMode: Always` without a terminal. Here the
+   * plugin runs anyway, because it may have a cached login, on which a script can rely.
+   */
+  async #run(): Promise<Credentials> {
+    const { command = '', args, env, installHint, interactiveMode } = this.#settings;
+    const variables = Object.fromEntries((env ?? []).map(({ name, value }) => [name, value]));
+    const { stdout, failure } = await readAttached(command, args ?? [], {
+      env: { ...variables, KUBERNETES_EXEC_INFO: JSON.stringify(this.#request()) },
+      hasInput: this.#isInteractive,
+    }).catch((error: unknown) => {
+      throw this.#failed(`cannot start: ${describeError(error)}`, installHint);
+    });
+    const credentials = failure === null ? credentialsIn(stdout) : null;
+    if (credentials !== null) return credentials;
+    const lacksTerminal = interactiveMode === 'Always' && !this.#isInteractive;
+    const hint = lacksTerminal ? 'it needs a terminal, so run this command in one' : undefined;
+    throw this.#failed(failure ?? 'printed no credentials', hint);
   }
 
   /** The ExecCredential that tells the plugin which API version to answer in. */
@@ -125,4 +119,19 @@ class CredentialPlugin {
       hint: hint || 'check that kubectl works with this kubeconfig, or pass another --kubeconfig',
     });
   }
+}
+
+/** Hides the error of `JSON.parse`, because that quotes its input, which can contain a token. */
+function credentialsIn(output: string): Credentials | null {
+  try {
+    const { status } = JSON.parse(output) as { status?: Credentials };
+    return status?.token || status?.clientCertificateData ? status : null;
+  } catch {
+    return null;
+  }
+}
+
+/** Credentials without a time of expiry last for the whole command. */
+function hasExpired({ expirationTimestamp }: Credentials): boolean {
+  return Date.parse(expirationTimestamp ?? '') <= systemClock().wallNow();
 }

@@ -9,7 +9,7 @@ import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
-import type { Outcome } from '../harness/shell.ts';
+import { must, type Outcome } from '../harness/shell.ts';
 
 const apiVersion = 'client.authentication.k8s.io/v1';
 const exec = { apiVersion, command: './login', interactiveMode: 'IfAvailable' };
@@ -21,11 +21,20 @@ let lab: Lab;
 let n1: Host;
 let admin: { readonly users: readonly [{ readonly user: { readonly token: string } }] };
 let token: string;
+let api: KubeApi;
+/** The paths of an administrator's client certificate and of its key. */
+let certificate: string;
+let key: string;
 
 before(async () => {
   lab = await createLab({ hosts: 1 });
   n1 = lab.host('n1');
-  admin = JSON.parse(readFileSync((await KubeApi.start(n1)).kubeconfig, 'utf8'));
+  certificate = join(lab.directory, 'admin.crt');
+  key = join(lab.directory, 'admin.key');
+  const request = 'req -x509 -newkey ed25519 -nodes -subj /O=system:masters/CN=admin'.split(' ');
+  await must(['openssl', ...request, '-keyout', key, '-out', certificate]);
+  api = await KubeApi.start(n1, 6443, [`--client-ca-file=${certificate}`]);
+  admin = JSON.parse(readFileSync(api.kubeconfig, 'utf8'));
   token = admin.users[0].user.token;
   await Cluster.form(lab, { members: 1 });
 });
@@ -106,12 +115,74 @@ test('a plugin runs once for a command, and is told what kubectl tells it', asyn
 });
 
 test('a plugin can ask a question on a terminal', async () => {
-  const file = kubeconfigOf({ exec }, `read -r code; [ "$code" = 1234 ] || exit 1\n${answer}`);
+  const question = '[ -t 2 ] && read -r code && [ "$code" = 1234 ] || exit 1';
+  const file = kubeconfigOf({ exec }, `${question}\n${answer}`);
   for (const argv of [kubectl(file), connect(file)]) {
     const script = ['script', '-qec', argv.join(' '), '/dev/null'];
     const { code, stdout } = await n1.exec(script, { input: '1234\n' });
     assert.equal(code, 0, stdout);
   }
+});
+
+test('a command does not wait for a browser that its plugin has started', async () => {
+  // The browser keeps the plugin's stderr open. It closes once the command has ended.
+  const browser = '(until [ -e done ] || [ ! -e token ]; do sleep 0.1; done) >/dev/null &';
+  const file = kubeconfigOf({ exec }, `${browser}\n${answer}`);
+  const done = join(dirname(file), 'done');
+  try {
+    const script = `${connect(file).join(' ')} && touch ${done}`;
+    const command = n1.spawn(['sh', '-c', script], { log: 'browser' });
+    await until(() => existsSync(done), { what: 'the command to end', saw: () => command.log() });
+  } finally {
+    writeFileSync(done, '');
+  }
+});
+
+test('a script can use the cached login of a plugin that is always interactive', async () => {
+  const file = kubeconfigOf({ exec: { ...exec, interactiveMode: 'Always' } });
+  const { code, stderr } = await n1.exec(connect(file));
+  assert.equal(code, 0, stderr);
+});
+
+test('a plugin runs again once its token has expired', async () => {
+  const status = { token, expirationTimestamp: '2020-01-01T00:00:00Z' };
+  const file = kubeconfigOf({ exec }, `echo >> runs; echo '${JSON.stringify({ status })}'`);
+  const { code, stderr } = await n1.exec(connect(file));
+  assert.equal(code, 0, stderr);
+  assert.ok(readFileSync(join(dirname(file), 'runs')).length > 1);
+});
+
+test('a plugin can return a client certificate', async () => {
+  const [clientCertificateData, clientKeyData] = [certificate, key].map((path) =>
+    readFileSync(path, 'utf8'),
+  );
+  const status = { clientCertificateData, clientKeyData };
+  const reply = JSON.stringify({ apiVersion, kind: 'ExecCredential', status });
+  await assertBothWork(kubeconfigOf({ exec }, `printf %s '${reply}'`));
+});
+
+test('a plugin does not run if the user also has a client certificate', async () => {
+  const user = { exec, 'client-certificate': certificate, 'client-key': key };
+  await assertBothWork(kubeconfigOf(user, 'exit 1'));
+});
+
+test('`connect --crds` succeeds for a user who may create CRDs but not read them', async () => {
+  const metadata = { name: 'installer' };
+  const apiGroup = 'rbac.authorization.k8s.io';
+  const rules = [
+    { apiGroups: ['', apiGroup], resources: ['*'], verbs: ['*'] },
+    { apiGroups: ['apiextensions.k8s.io'], resources: ['*'], verbs: ['create', 'patch'] },
+  ];
+  await api.call('POST', `/apis/${apiGroup}/v1/clusterroles`, { metadata, rules });
+  await api.call('POST', `/apis/${apiGroup}/v1/clusterrolebindings`, {
+    metadata,
+    roleRef: { apiGroup, kind: 'ClusterRole', ...metadata },
+    subjects: [{ apiGroup, kind: 'User', ...metadata }],
+  });
+  const file = kubeconfigOf({ token, as: metadata.name });
+  const { code, stderr } = await n1.exec([...connect(file), '--crds']);
+  assert.equal(code, 0, stderr);
+  assert.match(stderr, /warning: .*CRDs.*forbidden/);
 });
 
 test('a plugin does not run if the user also has a token', async () => {
@@ -126,7 +197,7 @@ test('an error names the plugin, and does not quote its output', async (t) => {
   for (const [file, cause] of [
     [kubeconfigOf({ exec }, 'echo "login expired" >&2; exit 3'), /^login expired\n.*status 3/],
     [kubeconfigOf({ exec }, 'cat token'), /printed no credentials/],
-    [kubeconfigOf({ exec: { ...exec, interactiveMode: 'Always' } }), /needs a terminal/],
+    [kubeconfigOf({ exec: { ...exec, interactiveMode: 'Always' } }, 'exit 1'), /needs a terminal/],
     [missing, /ENOENT.*get it from the admins/s],
   ] as const) {
     const { stderr } = await assertBothFail(file);
