@@ -38,6 +38,7 @@ export interface Rollout {
 
 export const speakerName = 'holdfast-speaker';
 export const refusalHint = 'change the admission policy or quota so that it allows these pods';
+const retriedKey = 'holdfast.io/retried-at';
 const POLL_MS: Millis = 1_000;
 const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 
@@ -155,6 +156,9 @@ export async function refuseOtherSpeakers(
  *
  * If Kubernetes refuses to create a pod, the reason is printed at once. The wait goes on, because a
  * refusal can end by itself, as when an admission webhook was only restarting.
+ *
+ * The operator may have ended a refusal just before this command. Kubernetes would notice that only
+ * at its next attempt, up to 17 minutes later, so a missing pod first makes it try again.
  */
 export async function untilRolledOut(
   { clock, terminal }: Context,
@@ -164,6 +168,7 @@ export async function untilRolledOut(
 ): Promise<Rollout> {
   const deadline = clock.now() + timeoutMs;
   const refusals = new Set<string>();
+  let hasRetried = false;
   for (let shown = ''; ; await sleep(clock, POLL_MS)) {
     const found = await api.call<V1DaemonSet>('GET', daemonSetPath(namespace)).catch((error) => {
       if (clock.now() >= deadline) throw error;
@@ -177,7 +182,12 @@ export async function untilRolledOut(
     const isDone = isCurrent && ready === desired && updated === desired;
     const refusal = await refusalOf(api, namespace, found);
     if (isDone || clock.now() >= deadline) return { ready, desired, isDone, refusal };
-    if (refusal !== null && !refusals.has(refusal)) {
+    if (!hasRetried && lacksPod(found)) {
+      hasRetried = true;
+      // Any change of the DaemonSet causes an attempt. An annotation restarts no pod.
+      const retry = { metadata: { annotations: { [retriedKey]: `${clock.wallNow()}` } } };
+      await api.call('PATCH', daemonSetPath(namespace), retry).catch(() => null);
+    } else if (refusal !== null && !refusals.has(refusal)) {
       refusals.add(refusal);
       terminal.err(`warning: ${refusal}\n`);
     }
@@ -187,6 +197,10 @@ export async function untilRolledOut(
   }
 }
 
+function lacksPod({ status }: V1DaemonSet): boolean {
+  return status !== undefined && status.currentNumberScheduled < status.desiredNumberScheduled;
+}
+
 /**
  * The reason in the DaemonSet's latest `FailedCreate` Event. Events stay for an hour, so an Event
  * counts only while a pod is missing, and only if no pod has been created since.
@@ -194,12 +208,12 @@ export async function untilRolledOut(
 async function refusalOf(
   api: Api,
   namespace: string,
-  { metadata, status }: V1DaemonSet,
+  daemonSet: V1DaemonSet,
 ): Promise<string | null> {
-  if (!status || status.currentNumberScheduled >= status.desiredNumberScheduled) return null;
+  if (!lacksPod(daemonSet)) return null;
   const events = await mirror(api, {
     path: `/api/v1/namespaces/${namespace}/events`,
-    query: { fieldSelector: `involvedObject.uid=${metadata?.uid}` },
+    query: { fieldSelector: `involvedObject.uid=${daemonSet.metadata?.uid}` },
     summarize: (event: CoreV1Event) => event,
   }).catch(() => null);
   const timeOf = ({ lastTimestamp }: CoreV1Event): number => Date.parse(`${lastTimestamp}`) || 0;

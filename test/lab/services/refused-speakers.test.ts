@@ -1,6 +1,7 @@
 /** `add-speakers` when Kubernetes' own DaemonSet controller may not create the pods. */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { V1PodList } from '@kubernetes/client-node';
 import type { Child } from '../harness/children.ts';
 import { until } from '../harness/clock.ts';
@@ -99,4 +100,36 @@ test('a refusal that has ended is not blamed for a pod that is not ready', async
   const { stderr } = await n1.cli([...addSpeakers('3s'), '--image', 'registry.example/other']);
   assert.match(stderr, /not all speakers .* logs /s);
   assert.doesNotMatch(stderr, /quota|admins/);
+});
+
+test('a repeated command makes Kubernetes retry at once, however long its delay is', async () => {
+  const quota = { metadata: { name: 'none' }, spec: { hard: { pods: '0' } } };
+  await api.call('POST', `${namespace}/resourcequotas`, quota);
+  const status = { ...quota.spec, used: { pods: '0' } };
+  await api.call('PATCH', `${namespace}/resourcequotas/none/status`, { status });
+  const hasPod = async (): Promise<boolean> =>
+    (await api.call<V1PodList>('GET', `${namespace}/pods`)).items.length > 0;
+  await until(
+    async () => {
+      await api.call('DELETE', `${namespace}/pods`);
+      return !(await hasPod());
+    },
+    { what: 'no pod' },
+  );
+  // Each failure doubles the delay, from 5 ms up to 1,000 s.
+  for (let failures = 0; failures < 40; failures++) {
+    await retryNow();
+    await sleep(25);
+  }
+  await n1.cli(addSpeakers('5s'));
+  assert.equal(await hasPod(), false);
+
+  await api.call('DELETE', `${namespace}/resourcequotas/none`);
+  await until(
+    async () => {
+      await n1.cli(addSpeakers('2s'));
+      return hasPod();
+    },
+    { what: 'a pod' },
+  );
 });
