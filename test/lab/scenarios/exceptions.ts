@@ -364,9 +364,11 @@ export const exceptions: readonly Exception[] = [
     limit: 'docs/design/probes.md#effects',
     applies: (violation, history) =>
       currentState(history).network === 'anti-spoofing' &&
-      faultsOfAcceptor(violation, history).some(
-        ({ step, from }) =>
-          (step?.kind === 'stopped-agent' || step?.kind === 'hung-agent') &&
+      // The host is still untested for some seconds after its agent is back.
+      faultsDuring(history, violation).some(
+        ({ step, hosts, from }) =>
+          (step.kind === 'stopped-agent' || step.kind === 'hung-agent') &&
+          hosts.some((it) => acceptorsOf(violation, history).has(it)) &&
           from < FIRST_SELF_TEST_MS &&
           !isFilterReported(history, from),
       ),
