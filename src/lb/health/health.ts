@@ -31,6 +31,8 @@ export interface ProbeResult {
   readonly timedOut?: boolean;
   /** The host refused the connection. */
   readonly refused?: boolean;
+  /** The check of another port was refused, but the backend's own port accepted a connection. */
+  readonly ownPortAccepts?: boolean;
   /** This host cannot run the check, for example because one of its files is missing. */
   readonly cannotProbe?: boolean;
   /** An API server's certificate as it was last seen. It stays the same object until it changes. */
@@ -129,6 +131,8 @@ export interface Health {
   readonly silent?: boolean;
   /** The host refuses new connections, so it is up and established ones may still work. */
   readonly refuses: boolean;
+  /** As in the last {@link ProbeResult}. */
+  readonly ownPortAccepts?: boolean;
   readonly reason: string;
 }
 
@@ -153,6 +157,9 @@ export function afterProbe(health: Health, result: ProbeResult, thresholds: Thre
     acceptsTcp: result.acceptsTcp,
     suspect: !result.acceptsTcp,
     refuses: result.refused === true,
+    ...((result.ownPortAccepts || health.ownPortAccepts) && {
+      ownPortAccepts: result.ownPortAccepts === true,
+    }),
     failingChecks,
     hung,
     ...(health.slow === true && { slow: false }),
@@ -431,6 +438,7 @@ export function unlessSame(before: Health, after: Health): Health {
     before.gone === after.gone &&
     before.silent === after.silent &&
     before.refuses === after.refuses &&
+    before.ownPortAccepts === after.ownPortAccepts &&
     before.reason === after.reason;
   return same ? before : after;
 }

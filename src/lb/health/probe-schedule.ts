@@ -21,6 +21,8 @@ export interface ProbeScheduleDeps {
   readonly clock: Clock;
   readonly random: Prng;
   readonly createProber: (check: HealthCheck) => Prober;
+  /** Whether a refused check of another port is followed by a connection to the backend's own. */
+  readonly triesOwnPort: () => boolean;
   readonly onResult: (backend: Backend, result: ProbeResult, way: ConnectionReuse) => void;
   /**
    * Called when a probe has timed out, and its response has not arrived within a second, much
@@ -84,7 +86,10 @@ export class ProbeSchedule {
     backend.probedAt = clock.now();
     const probe = new AbortController();
     backend.probe = probe;
-    const result = await this.#prober(backend, probe.signal, way);
+    let result = await this.#prober(backend, probe.signal, way);
+    if (this.#mustTryOwnPort(backend, result) && !probe.signal.aborted) {
+      result = { ...result, ownPortAccepts: await this.#acceptsTcp(backend, probe.signal) };
+    }
     if (probe.signal.aborted) {
       result.late?.giveUp();
       return;
@@ -102,6 +107,16 @@ export class ProbeSchedule {
     // that request may just have been lost, and must not make the server count as hung.
     else if (result.acceptsTcp) backend.late?.giveUp();
     onResult(backend, result, way);
+  }
+
+  #mustTryOwnPort({ port }: Backend, { refused }: ProbeResult): boolean {
+    const isOtherPort = (this.#check.port ?? port) !== port;
+    return isOtherPort && refused === true && this.#deps.triesOwnPort();
+  }
+
+  async #acceptsTcp(backend: Backend, signal: AbortSignal): Promise<boolean> {
+    const prober = this.#deps.createProber({ ...this.#check, type: 'tcp', port: backend.port });
+    return (await prober(backend, signal)).acceptsTcp;
   }
 
   /** Aligns the backends' probes where possible, so that the CPU wakes once for all of them. */

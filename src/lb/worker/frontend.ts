@@ -35,7 +35,7 @@ import {
   type Thresholds,
   unlessSame,
 } from '../health/health.ts';
-import { withLastResort } from '../health/last-resort.ts';
+import { needsOwnPorts, withLastResort } from '../health/last-resort.ts';
 import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
@@ -120,6 +120,7 @@ export class Frontend {
       clock: deps.clock,
       random: deps.random,
       createProber: deps.createProber,
+      triesOwnPort: () => needsOwnPorts(this.#desired, this.#backends.values()),
       onResult: (backend, result, way) => this.#probed(backend, result, way),
       onLateSuccess: (backend) => this.#passedLate(backend),
       onSilence: (backend) => {
@@ -295,7 +296,7 @@ export class Frontend {
       this.#gracePeriods.update(members, this.#desired.healthCheck.intervalMs);
     } else this.#gracePeriods.stop();
     const { address, port, proxyProtocol: version, allBackups = false } = this.#desired;
-    const states = withLastResort(all, healthStates(all.map(memberOf)), this.#desired.healthCheck);
+    const states = withLastResort(all, healthStates(all.map(memberOf)), this.#desired);
     const judged = withStandby(all, states, allBackups);
     for (const [index, backend] of all.entries()) {
       this.#setHealthState(backend, defined(judged[index], 'the standing of a backend'));

@@ -355,6 +355,7 @@ const isVerdict = isShape<BackendVerdict>({
       }),
     ),
     acceptsTcp: isFlag,
+    ownPortAccepts: optional(isFlag),
     suspect: isFlag,
     streak: isCount,
     misses: isCount,

@@ -44,7 +44,7 @@ const askTwelveTimes = `for (let count = 0; count < 12; count++)
 test('with --for rke2, joins prefer the servers whose API server runs', async () => {
   await using lab = await createLab({ hosts: 2 });
   const [first, joining] = [lab.host('n1'), lab.host('n2')];
-  const [firstSupervisor] = [first, joining].map((host) => {
+  const [firstSupervisor, secondSupervisor] = [first, joining].map((host) => {
     const greet = `(s) => s.on('error', () => undefined).end('${host.name}')`;
     const serve = `require('node:net').createServer(${greet}).listen(9345, '::')`;
     return host.spawn([process.execPath, '-e', serve], { log: 'supervisor' });
@@ -85,4 +85,13 @@ test('with --for rke2, joins prefer the servers whose API server runs', async ()
   // `systemctl stop rke2-server` closes port 9345, and leaves the API server's pod running.
   await firstSupervisor?.stop();
   assert.deepEqual(await reached(lab.client), ['n2']);
+
+  await secondSupervisor?.stop();
+  await Promise.all(apiServers.map((server) => server.setMode('refuse')));
+  const reason = async (): Promise<boolean> => {
+    const { frontends } = await cluster.status(first);
+    const { dataPathReason } = frontends.find(({ port }) => port === 9345) ?? {};
+    return dataPathReason?.includes('connections are refused') === true;
+  };
+  await until(reason, { what: 'status to say that nothing serves the port' });
 });

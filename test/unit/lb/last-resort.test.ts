@@ -9,9 +9,11 @@ import {
 } from '../../../src/lb/health/health.ts';
 import { withLastResort } from '../../../src/lb/health/last-resort.ts';
 
+const REFUSED = { acceptsTcp: false, healthy: false, refused: true, reason: 'connect refused' };
 const RESULTS = {
   passes: { acceptsTcp: true, healthy: true, reason: '200 OK' },
-  refuses: { acceptsTcp: false, healthy: false, refused: true, reason: 'connect refused' },
+  refuses: { ...REFUSED, ownPortAccepts: true },
+  closed: REFUSED,
   silent: { acceptsTcp: false, healthy: false, reason: 'timed out' },
 } as const satisfies Readonly<Record<string, ProbeResult>>;
 
@@ -24,13 +26,15 @@ function usable(checkPort: number | undefined, ...cases: readonly Case[]): reado
     const health = result === null ? UNKNOWN : afterProbe(UNKNOWN, result, { rise: 2, fall: 2 });
     return { port: 9345, draining: each === 'drained', health };
   });
-  const check = checkPort === undefined ? {} : { port: checkPort };
-  return withLastResort(backends, healthStates(backends), check).map((each) => each.usable);
+  const healthCheck = checkPort === undefined ? {} : { port: checkPort };
+  const states = withLastResort(backends, healthStates(backends), { protocol: 'tcp', healthCheck });
+  return states.map((each) => each.usable);
 }
 
-test('if no backend passes a check of another port, the hosts that answer are used', () => {
+test('if no backend passes a check of another port, those whose own port is open are used', () => {
   assert.deepEqual(usable(6443, 'refuses', 'refuses'), [true, true]);
   assert.deepEqual(usable(6443, 'refuses', 'silent', 'drained'), [true, false, false]);
+  assert.deepEqual(usable(6443, 'closed', 'closed'), [false, false]);
 });
 
 test('a backend that passes the check, or may yet pass it, keeps the others out', () => {
