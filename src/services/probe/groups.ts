@@ -3,6 +3,7 @@ import { allVips, type Host } from '../../cluster/grants/host.ts';
 import { rankSubject } from '../../cluster/route-rank.ts';
 import type { Probe } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import { pathBetween } from '../../cluster/state/link-test.ts';
 import type { ProbeGroup } from '../../cluster/state/probes.ts';
 import { type Allocation, isEligible, noServices } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -98,11 +99,14 @@ export function isCandidate({ state, hosts }: Snapshot, id: NodeId, vip: Allocat
 
 /**
  * Whether the VIP's holder may spread connections to this member. That needs no agent on the
- * member's host. A host that does not answer on the link is left out already.
+ * member's host. A host that does not answer on the link is left out already, and so is a host to
+ * which the link self-test has found no path from the holder. Only the latter shows that a host is
+ * not attached to the link, if the leader is not attached to it either.
  */
-export function isSpreadTo({ isSilent }: Snapshot, id: NodeId, vip: Allocation): boolean {
-  const hasPod = vip.spread?.nodes.some((it) => it.id === id) === true;
-  return hasPod && isEligible(id, vip) && !isSilent(vip.address, id);
+function isSpreadTo({ state, isSilent }: Snapshot, id: NodeId, vip: Allocation): boolean {
+  if (!vip.spread?.nodes.some((it) => it.id === id) || !isEligible(id, vip)) return false;
+  const holder = state.services?.assignments.get(vip.address)?.owner ?? id;
+  return pathBetween(state.paths, vip, holder, id).carriesNew && !isSilent(vip.address, id);
 }
 
 /**

@@ -35,7 +35,6 @@ import {
   chooseProbers,
   type Group,
   inTurn,
-  isSpreadTo,
   isTarget,
   membersFor,
   type ProbedVip,
@@ -262,7 +261,7 @@ export class Sampler {
       );
       const failed = inTurn(this.#failedVips(group, id), this.#rounds, RETRIES_PER_ROUND);
       const served = spread
-        .filter((vip) => isSpreadTo(snapshot, id, vip) && !this.#failures.explains(id, vip.address))
+        .filter((vip) => isTarget(snapshot, id, vip) && !this.#failures.explains(id, vip.address))
         .slice(0, failed.length > 0 ? COMPARISONS_PER_ROUND : 1);
       return [...new Set([sample, ...served, ...failed])].flatMap((vip) =>
         vip ? probeOf('syn', vip, id) : [],

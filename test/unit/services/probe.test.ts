@@ -10,6 +10,7 @@ import { place } from '../../../src/cluster/grants/placement.ts';
 import type { Probe, ProbeOutcome } from '../../../src/cluster/service-probes.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import { commandFormat } from '../../../src/cluster/state/command-format.ts';
+import { linkPaths } from '../../../src/cluster/state/link-test.ts';
 import { probeFailureOf } from '../../../src/cluster/state/probes.ts';
 import {
   type Allocation,
@@ -118,6 +119,11 @@ class Model {
 
   stopAgent(id: string): void {
     this.#hosts.delete(id);
+    this.#place();
+  }
+
+  refusePool(id: string): void {
+    this.#hosts.set(id, { ...host, refuses: new Set([pool.name]) });
     this.#place();
   }
 
@@ -283,6 +289,18 @@ test('a node without an agent is not blamed for its fence, or for being switched
   await model.run(30_000, ({ target, address }) => target === 'm2' && address !== firstVip);
   model.silentIds.add('m2');
   await model.run(30_000, ({ target }) => target === 'm2');
+  assert.equal(model.commits, 0);
+});
+
+test("a node with a pod is not blamed for having no interface on the pool's link", async () => {
+  const model = new Model(4, 1, tenants(1));
+  const paths = [linkPaths([`${pool.name}/IPv4`], ['m0', 'm1', 'm3'], () => 'passed')];
+  model.state = { ...model.state, paths };
+  model.refusePool('m2');
+  await model.run(30_000, noForwarding('m2'));
+  assert.equal(model.commits, 0);
+  model.stopAgent('m2');
+  await model.clock.advance(30_000);
   assert.equal(model.commits, 0);
 });
 
