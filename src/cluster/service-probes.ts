@@ -29,7 +29,7 @@ export interface Probe {
 /**
  * - `refused`: a reset came back, so the node forwards but the pod does not listen.
  * - `relayed`: the holder answered in place of the target, which may just have routed the SYN.
- * - `unknown`: the probe could not be sent.
+ * - `unknown`: the probe could not be sent, or its reply says nothing about the target.
  */
 export const probeOutcomes = ['answered', 'refused', 'relayed', 'silent', 'unknown'] as const;
 

@@ -157,7 +157,13 @@ export class Prober {
     if (kind !== 'syn' || source === undefined || !tcpPortsOf(vip).includes(probe.port))
       return null;
     const holder = memberById(state, state.services?.assignments.get(address)?.owner ?? '');
-    return this.#connect(path, { ...probe, source }, target, holder);
+    // For a spread VIP, a reply from the holder's MAC counts against the target. But if this host
+    // shares no subnet with the target, the target's own reply comes through a router, and that
+    // router may be the holder.
+    const isAdjacent =
+      isNear(address, link) || places.links.some((it) => isNear(targetIp ?? address, it));
+    const viaHolder = isAdjacent || vip.spread === undefined ? 'relayed' : 'unknown';
+    return this.#connect(path, { ...probe, source }, target, holder, viaHolder);
   }
 
   #ipOf(member: Member | undefined): string | null {
@@ -200,12 +206,15 @@ export class Prober {
   /**
    * Sends a SYN to each of the target member's MACs. If one of them has answered on this link
    * before, the SYN goes only to that one.
+   *
+   * @param viaHolder the outcome if the reply comes from the holder's MAC
    */
   #connect(
     path: Path,
     { address, port, source }: Probe & { readonly source: string },
     target: Member,
     holder: Member | undefined,
+    viaHolder: ProbeOutcome,
   ): Attempt {
     const learned = this.#macs.get(target) ?? new Map<number, string>();
     this.#macs.set(target, learned);
@@ -236,7 +245,7 @@ export class Prober {
       const key = `${address} ${flow.fromPort}`;
       this.#syns.set(key, (fromMac, isReset) => {
         learned.set(path.link.index, mac);
-        if (holder !== target && holder?.macs.includes(fromMac)) attempt.outcome = 'relayed';
+        if (holder !== target && holder?.macs.includes(fromMac)) attempt.outcome = viaHolder;
         else attempt.outcome = isReset ? 'refused' : 'answered';
       });
       // Send a reset even if there was no answer, so that the SYN leaves no conntrack entry behind
