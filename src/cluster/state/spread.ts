@@ -48,14 +48,15 @@ export function spreadNodes(
     return { ...node, reason: `the path from the holder ${result}`, isFault: false };
   });
   const undrained = avoid(nodes, 'it is drained', (id) => memberById(state, id)?.draining);
+  const isExcluded = (id: NodeId): boolean => state.services?.excludedIds.includes(id) === true;
+  // A Node that is about to be removed is both cordoned and excluded, although it has no label.
   const uncordoned = avoid(
     undrained,
     'its Node is cordoned',
-    (id) => nodeStateOf(state.kubernetes, id) === 'cordoned' && !pinsClients(vip),
+    (id) =>
+      nodeStateOf(state.kubernetes, id) === 'cordoned' && (!pinsClients(vip) || isExcluded(id)),
   );
-  return avoid(uncordoned, 'its Node is labeled exclude-from-external-load-balancers', (id) =>
-    state.services?.excludedIds.includes(id),
-  );
+  return avoid(uncordoned, 'its Node is labeled exclude-from-external-load-balancers', isExcluded);
 }
 
 /**

@@ -37,6 +37,10 @@ export interface KubeNode {
   /** The Node's pod CIDRs. Some CNIs give pods addresses outside them. */
   readonly podNetworks?: readonly string[];
   readonly isControlPlane: boolean;
+  /**
+   * Also set for a Node that is about to be removed. A cordon alone would leave its UDP VIPs and
+   * its ECMP routes in place until the machine is deleted.
+   */
   readonly isExcluded: boolean;
   /**
    * Also set for a Node that is about to be removed: the Cluster Autoscaler has marked it, or it
@@ -98,7 +102,8 @@ export function summarizeNode(node: V1Node): KubeNode {
       podNetworks: spec.podCIDRs.flatMap((it) => canonicalSubnet(it) ?? []),
     }),
     isControlPlane: 'node-role.kubernetes.io/control-plane' in labels,
-    isExcluded: 'node.kubernetes.io/exclude-from-external-load-balancers' in labels,
+    isExcluded:
+      'node.kubernetes.io/exclude-from-external-load-balancers' in labels || isBeingRemoved,
     ...(serviceLb !== undefined && { runsServiceLb: serviceLb }),
     ...(status?.conditions?.some(({ reason }) => reason === 'CiliumIsUp') && { hasCilium: true }),
     isCordoned: spec?.unschedulable === true || isBeingRemoved,

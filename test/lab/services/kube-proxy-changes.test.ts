@@ -117,7 +117,7 @@ const removals = {
 };
 
 for (const [at, [how, remove]] of Object.entries(removals).entries()) {
-  test(`a Node that ${how} counts as cordoned, and its kube-proxy as healthy`, async () => {
+  test(`a Node that ${how} gives up its VIPs, and its kube-proxy counts as healthy`, async () => {
     const name = `spread-${at}`;
     const untilReason = (expected: string): Promise<unknown> => {
       let reason: string | undefined;
@@ -134,6 +134,13 @@ for (const [at, [how, remove]] of Object.entries(removals).entries()) {
       annotations: { 'holdfast/spread': 'true' },
     });
     await untilReason('');
+    // A cordon alone would not move this Service, because it has a UDP port.
+    const udp = `udp-${at}`;
+    await cluster.expose(udp, [2], { spec: local });
+    await cluster.served([udp]);
+    await cluster.api.call('PATCH', `/api/v1/namespaces/default/services/${udp}`, {
+      spec: { externalTrafficPolicy: 'Cluster' },
+    });
     await remove();
     // Before Kubernetes 1.30, kube-proxy's health does not depend on its Node.
     const expected = kubernetesMinor < 30 ? '200' : '503';
@@ -143,6 +150,10 @@ for (const [at, [how, remove]] of Object.entries(removals).entries()) {
     await untilProbed(10_256, 4);
     await assertNoneImpaired();
     await untilReason('its Node is cordoned');
-    await cluster.served(['web', name]);
+    await until(async () => (await cluster.vips(udp)).every(({ holder }) => holder !== 'n2'), {
+      everyMs: 300,
+      what: 'the VIPs with a UDP port to leave n2',
+    });
+    await cluster.served(['web', name, udp]);
   });
 }
