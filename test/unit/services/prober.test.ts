@@ -73,7 +73,7 @@ async function outcomeOf(
   return (await outcomes)[0];
 }
 
-test("a reply from the holder's MAC is relayed if the target could have replied directly", async () => {
+test("a reply from the holder's MAC is relayed if the target is a neighbor", async () => {
   assert.equal(await outcomeOf(targetMac, '10.0.0.2'), 'answered');
   assert.equal(await outcomeOf(holderMac, '10.0.0.2'), 'relayed');
   assert.equal(await outcomeOf(holderMac, '10.1.0.2', ['10.9.0.1']), 'relayed');
