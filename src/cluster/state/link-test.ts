@@ -99,6 +99,27 @@ export function pathBetween(
   return { carriesNew: false, carriesEstablished: blocking === undefined, fault };
 }
 
+/**
+ * Whether the holder of a spread VIP may ask `member` for a connection. A search that sends a
+ * packet into a filter ends there, and the client hangs instead of being reset.
+ *
+ * Some members are never tested, such as a voter that is no Node. An anti-spoofing filter sits at
+ * the sender's port, so if the holder's tests have found one and none has passed, the untested
+ * members are skipped too.
+ */
+export function maySearch(
+  paths: readonly LinkPaths[] | undefined,
+  vip: PathVip,
+  holder: NodeId,
+  member: NodeId,
+): boolean {
+  if (!pathBetween(paths, vip, holder, member).carriesEstablished) return false;
+  const link = paths && linkOf(paths, subjectOf(vip));
+  if (link === undefined || resultOf(link, holder, member) !== 'untested') return true;
+  const results = link.members.map((other) => resultOf(link, holder, other));
+  return !results.includes('source') || results.includes('passed');
+}
+
 export function faultOf(kind: PathResult, from: NodeId, to: NodeId): readonly PathFault[] {
   return kind === 'passed' || kind === 'untested' ? [] : [{ kind, from, to }];
 }

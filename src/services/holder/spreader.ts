@@ -19,7 +19,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices, type Work } from '../../base/slices.ts';
-import { pathBetween, subjectOf } from '../../cluster/state/link-test.ts';
+import { maySearch, subjectOf } from '../../cluster/state/link-test.ts';
 import { lacksReadyNode } from '../../cluster/state/ready-nodes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { spreadNodes } from '../../cluster/state/spread.ts';
@@ -469,9 +469,7 @@ export class Spreader {
     }
     const { paths, members } = this.#state;
     const isBlocked = ({ id }: Member): boolean =>
-      [...vips.values()].some(
-        (vip) => !pathBetween(paths, vip, this.#deps.selfId, id).carriesEstablished,
-      );
+      [...vips.values()].some((vip) => !maySearch(paths, vip, this.#deps.selfId, id));
     return new Set(
       members
         .filter(canServe)
