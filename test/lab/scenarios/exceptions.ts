@@ -90,6 +90,23 @@ export const exceptions: readonly Exception[] = [
       (reportsOnlyBridge(violation, history) || isDroppedByBridge(violation, history)),
   },
   {
+    name: 'The finding about a bridged holder disappears while that holder hangs',
+    rules: [1],
+    limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
+    applies: (violation, history) => {
+      const holders = holdersDuring(history, violation.client?.vip ?? '', violation);
+      const isHungHolder = ({ step, hosts }: Period): boolean =>
+        (step?.kind === 'hung-host' || step?.kind === 'hung-agent') &&
+        hosts.some((it) => holders.has(it));
+      return (
+        currentState(history).network === 'bridged-nics' &&
+        violation.sample?.verdict !== 'healthy' &&
+        isDroppedByBridge(violation, history) &&
+        faultsDuring(history, violation).some(isHungHolder)
+      );
+    },
+  },
+  {
     name: 'A member that is cut off reports its own view',
     rules: [2],
     limit: 'docs/reference/limits.md#scope',
@@ -291,6 +308,14 @@ export const exceptions: readonly Exception[] = [
       faultsOfServer(violation, history).length > 0 &&
       plansOf(violation, history).some(([{ policy }]) => policy === 'Cluster') &&
       !acceptorsOf(violation, history).has(violation.server ?? ''),
+  },
+  {
+    name: "While a spread node's interface is missing, its connections hang",
+    rules: [12],
+    limit: 'docs/design/connections.md#a-host-that-gets-connections-that-it-cannot-serve',
+    applies: (violation, history) =>
+      plansOf(violation, history).some(([{ policy }]) => policy === 'spread') &&
+      faultsOfServer(violation, history).some(({ step }) => step?.kind === 'recreated-link'),
   },
   {
     name: 'If a former holder reboots after a planned move, its old connections hang until its agent runs',
