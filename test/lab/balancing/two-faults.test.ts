@@ -218,7 +218,8 @@ scenario(
     await repair();
     await scene.server(holder.name).setMode('ok');
     await untilSound(scene);
-    await holder.must(['transfer']);
+    // A move to the client's own host would reset these connections, because they have no NAT entry.
+  await holder.must(['transfer', otherThan(scene, holder, faulty).name]);
     await holderOtherThan(scene, holder);
     await assertServed([]);
     const { streamEnds, openStreams } = await streams.report();
