@@ -56,6 +56,8 @@ const GREET_EVERY_MS: Millis = 1_000;
  * sender. So only this many members get their first ping at once, and then one more in each check.
  */
 const FIRST_CONTACTS = 3;
+/** How long the port of an agent without beacons is probed before its host is taken to hang. */
+const HANG_PROBES_MS: Millis = 4_000;
 
 export interface LinkMembersDeps {
   readonly clock: Clock;
@@ -155,6 +157,18 @@ export class LinkMembers {
       refuses(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
     );
     return peer.hang.hasLasted(forMs);
+  }
+
+  /**
+   * Whether the member has sent no beacon for 10 s, while its host answers and its agent's port
+   * stays open. Its pods then probably hang like its agent. Call this at least once a second. The
+   * port is not probed in the first seconds, so that a restart of an agent causes no traffic.
+   */
+  hangsWithoutBeacons(id: NodeId): boolean {
+    const { beaconAt = NEVER } = this.#recent(id) ?? {};
+    if (beaconAt === NEVER || !this.macOf(id)) return false;
+    const isOverdue = this.#deps.clock.now() - beaconAt >= AGENT_ABSENCE_MS - HANG_PROBES_MS;
+    return isOverdue && this.isHung(id, HANG_PROBES_MS);
   }
 
   #recent(id: NodeId): Peer | undefined {

@@ -158,7 +158,7 @@ export class Spreader {
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
   #places: PoolInterfaces;
-  /** The result of `avoidedIds` at the end of the last round. */
+  /** The results of `avoidedIds` and {@link #hungIds} at the end of the last round. */
   #avoided: readonly NodeId[] = [];
   /** Set when the plans must be computed again, and cleared when a pass over all VIPs begins. */
   #isOutdated = false;
@@ -402,7 +402,7 @@ export class Spreader {
           ([index, peers]) => this.#links.get(index) === peers && this.#publish(peers, others),
         );
         this.#expireRoutes(others);
-        const avoided = this.#deps.avoidedIds?.() ?? [];
+        const avoided = [...(this.#deps.avoidedIds?.() ?? []), ...this.#hungIds(others)];
         if (avoided.join() !== this.#avoided.join()) {
           this.#avoided = avoided;
           this.#updateAt = 0;
@@ -412,6 +412,17 @@ export class Spreader {
         this.#timer = this.#links.size > 0 ? clock.after(delayMs, () => this.#round()) : null;
       }),
     );
+  }
+
+  /**
+   * The members whose host hangs. Such a host passes the Service probe, because its kernel accepts
+   * connections for its pods. Only a holder looks, so that the host is not probed by every member.
+   */
+  #hungIds(others: readonly Member[]): readonly NodeId[] {
+    const held = [...this.#entries].filter(([address]) => this.#deps.holds(address));
+    const links = [...new Set(held.map(([, { peers }]) => peers.members))];
+    const ids = others.map(({ id }) => id);
+    return ids.filter((id) => links.some((members) => members.hangsWithoutBeacons(id)));
   }
 
   /** Discards a VIP's cached routes if another host may have held the VIP; see route-epoch.ts. */

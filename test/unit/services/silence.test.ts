@@ -265,6 +265,22 @@ for (const isHung of [true, false]) {
     assert.equal(resets(), isHung);
   });
 
+  test(`a spread node that ${outcome} its share of new connections`, async () => {
+    const { segment, cluster, first, second } = await begin({ isSpread: true });
+    const hasShare = (): boolean =>
+      first.responder.spreads.plans.get(vip)?.macs.includes(second.mac) === true;
+    cluster.kill(Object.assign(second, { isHung }));
+    await segment.run(9_000);
+    assert.ok(hasShare());
+    await segment.run(3_000);
+    assert.equal(hasShare(), !isHung);
+    assert.ok(!first.responder.spreads.peers.some(({ state }) => state === 'gone'));
+
+    cluster.start(Object.assign(second, { isHung: false }));
+    await segment.run(10_000);
+    assert.ok(hasShare());
+  });
+
   test(`a spread node that is not ready and ${outcome} its connections`, async () => {
     const { segment, cluster, first, second } = await begin({
       isSpread: true,
