@@ -62,6 +62,8 @@ const movingSteps: readonly (Step['kind'] | undefined)[] = [
   'set-policy',
   'silence',
 ];
+/** After these, an agent counts as killed. On a read-only disk, it cannot record its stop. */
+const killingSteps: readonly Step['kind'][] = ['lost-quorum', 'read-only-disk'];
 const cuts: readonly (Step['kind'] | undefined)[] = ['cable', 'silence'];
 const restarts: readonly (Step['kind'] | undefined)[] = [
   'restart-agent',
@@ -114,7 +116,7 @@ export const exceptions: readonly Exception[] = [
       cuts.some((kind) => kind && faultsBefore(violation, history, kind, RECONNECT_MS).length > 0),
   },
   {
-    name: 'After an agent is killed while a Service is spread, the next one misses adopted VIPs at first',
+    name: 'After an agent is killed while a Service is spread, the next one misses some holders at first',
     rules: [2],
     limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: (violation, history) => {
@@ -126,9 +128,9 @@ export const exceptions: readonly Exception[] = [
         onQuorumLoss === 'keep' &&
         unserved.length > 0 &&
         unserved.every((vip) => serviceVips.includes(vip)) &&
-        faultsBefore(violation, history, 'lost-quorum', firstGrantMs(history)).some((period) =>
-          wasSpreading(period, history),
-        )
+        killingSteps
+          .flatMap((kind) => faultsBefore(violation, history, kind, firstGrantMs(history)))
+          .some((period) => wasSpreading(period, history))
       );
     },
   },
@@ -397,6 +399,22 @@ export const exceptions: readonly Exception[] = [
           from < FIRST_SELF_TEST_MS &&
           !isFilterReported(history, from),
       ),
+  },
+  {
+    name: 'If an agent restarts before the first self-test, a filter hangs the connections of its host',
+    rules: [3, 6],
+    limit: 'docs/design/probes.md#effects',
+    applies: (violation, history) => {
+      const { step, from = Number.POSITIVE_INFINITY } = periodAt(history, violation.at) ?? {};
+      return (
+        currentState(history).network === 'anti-spoofing' &&
+        violation.client?.service != null &&
+        isOutside(violation.client) &&
+        restarts.includes(step?.kind) &&
+        from < FIRST_SELF_TEST_MS &&
+        !isFilterReported(history, from)
+      );
+    },
   },
   {
     name: 'The clients that a stale announcement misleads can fail until the holder announces again',
