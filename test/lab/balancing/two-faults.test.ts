@@ -219,7 +219,7 @@ scenario(
     await scene.server(holder.name).setMode('ok');
     await untilSound(scene);
     // A move to the client's own host would reset these connections, which have no NAT entry.
-  await holder.must(['transfer', otherThan(scene, holder, faulty).name]);
+    await holder.must(['transfer', otherThan(scene, holder, faulty).name]);
     await holderOtherThan(scene, holder);
     await assertServed([]);
     const { streamEnds, openStreams } = await streams.report();
