@@ -153,10 +153,13 @@ export class LinkMembers {
     const { clock, refuses } = this.#deps;
     const peer = this.#recent(id);
     if (peer === undefined || refuses === undefined || this.#ipOf(peer) === '') return false;
-    peer.hang ??= new HangWatch(clock, () =>
-      refuses(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
-    );
-    return peer.hang.hasLasted(forMs);
+    const watch =
+      peer.hangs.get(forMs) ??
+      new HangWatch(clock, () =>
+        refuses(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
+      );
+    peer.hangs.set(forMs, watch);
+    return watch.hasLasted(forMs);
   }
 
   /**

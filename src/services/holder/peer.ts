@@ -93,9 +93,10 @@ export class Peer {
   hasFailed = false;
   /**
    * Probes the agent's TCP port, to tell a hung host from a stopped agent. Created when a caller
-   * first suspects a hang, and discarded when a beacon shows that the agent runs.
+   * first suspects a hang, and discarded when a beacon shows that the agent runs. Each waiting
+   * time has its own watch, so that one caller's probes do not shorten another caller's wait.
    */
-  hang: HangWatch | null = null;
+  readonly hangs = new Map<Millis, HangWatch>();
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
   /** When the member last gave any sign of life. */
@@ -134,7 +135,7 @@ export class Peer {
     this.nextRequestAt = NEVER;
     this.mayBeBooting = false;
     this.hasFailed = false;
-    this.hang = null;
+    this.hangs.clear();
   }
 
   /**

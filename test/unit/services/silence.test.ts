@@ -294,6 +294,18 @@ for (const isHung of [true, false]) {
   });
 }
 
+test('a node that has hung for long keeps its connections for 10 s after it is not ready', async () => {
+  const notReadyIds: string[] = [];
+  const { segment, cluster, first, second } = await begin({ isSpread: true, notReadyIds });
+  cluster.kill(Object.assign(second, { isHung: true }));
+  await segment.run(18_000);
+  notReadyIds.push(second.id);
+  const isGone = (): boolean => first.responder.spreads.peers.some((it) => it.state === 'gone');
+  assert.equal(await segment.until(isGone, 9_000), Infinity);
+  await segment.run(4_000);
+  assert.ok(isGone());
+});
+
 test('a spread node stays gone only if its agent has ended with the silence', async () => {
   for (const stoppedForMs of [0, 3_000]) {
     const { segment, cluster, first, second } = await begin({ isSpread: true });
