@@ -19,7 +19,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices, type Work } from '../../base/slices.ts';
-import { maySearch, subjectOf } from '../../cluster/state/link-test.ts';
+import { maySearch, pathBetween, subjectOf } from '../../cluster/state/link-test.ts';
 import { lacksReadyNode } from '../../cluster/state/ready-nodes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { spreadNodes } from '../../cluster/state/spread.ts';
@@ -479,8 +479,13 @@ export class Spreader {
       if (vip !== undefined) vips.set(subjectOf(vip), vip);
     }
     const { paths, members } = this.#state;
+    const { selfId } = this.#deps;
+    const all = [...vips.values()];
+    // A member that is untested for one pool may serve another pool on the same link. So a member
+    // without a failed test is skipped only if no pool may search it.
     const isBlocked = ({ id }: Member): boolean =>
-      [...vips.values()].some((vip) => !maySearch(paths, vip, this.#deps.selfId, id));
+      all.some((vip) => !pathBetween(paths, vip, selfId, id).carriesEstablished) ||
+      (all.length > 0 && all.every((vip) => !maySearch(paths, vip, selfId, id)));
     return new Set(
       members
         .filter(canServe)
