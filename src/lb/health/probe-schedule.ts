@@ -38,6 +38,8 @@ export class ProbeSchedule {
   #prober: Prober;
   /** The most recently scheduled probe time. */
   #turn: Millis = Number.NEGATIVE_INFINITY;
+  /** How many probes in a row have reported that the backend's own port is open. */
+  readonly #ownPortProbes = new WeakMap<Backend, number>();
 
   constructor(check: HealthCheck, deps: ProbeScheduleDeps) {
     this.#deps = deps;
@@ -88,7 +90,7 @@ export class ProbeSchedule {
     backend.probe = probe;
     let result = await this.#prober(backend, probe.signal, way);
     if (this.#mustTryOwnPort(backend, result) && !probe.signal.aborted) {
-      result = { ...result, ownPortAccepts: await this.#acceptsTcp(backend, probe.signal) };
+      result = { ...result, ownPortAccepts: await this.#ownPortAccepts(backend, probe.signal) };
     }
     if (probe.signal.aborted) {
       result.late?.giveUp();
@@ -114,7 +116,14 @@ export class ProbeSchedule {
     return isOtherPort && refused === true && this.#deps.triesOwnPort();
   }
 
-  async #acceptsTcp(backend: Backend, signal: AbortSignal): Promise<boolean> {
+  /**
+   * MySQL blocks a host after 100 connections without a handshake. So while the port stays open,
+   * only the 1st, 2nd, 4th, 8th probe and so on connect to it.
+   */
+  async #ownPortAccepts(backend: Backend, signal: AbortSignal): Promise<boolean> {
+    const before = backend.health.ownPortAccepts ? (this.#ownPortProbes.get(backend) ?? 0) : 0;
+    this.#ownPortProbes.set(backend, before + 1);
+    if (!Number.isInteger(Math.log2(before + 1))) return true;
     const prober = this.#deps.createProber({ ...this.#check, type: 'tcp', port: backend.port });
     return (await prober(backend, signal)).acceptsTcp;
   }
