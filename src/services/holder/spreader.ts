@@ -160,6 +160,7 @@ export class Spreader {
   #places: PoolInterfaces;
   /** The results of `avoidedIds` and {@link #hungIds} at the end of the last round. */
   #avoided: readonly NodeId[] = [];
+  #hung: readonly NodeId[] = [];
   /** Set when the plans must be computed again, and cleared when a pass over all VIPs begins. */
   #isOutdated = false;
   /** Set while such a pass runs. A pass yields after each VIP, so that other work can go on. */
@@ -333,8 +334,10 @@ export class Spreader {
     }
     const usable = all.filter(({ reason }) => reason === '');
     const live = usable.filter(({ id }) => !this.#avoided.includes(id));
-    const warm = live.filter(({ id }) => (entry.warmAt.get(this.#hostOf(id)) ?? 0) <= now);
-    const nodes = [warm, live, usable].find((it) => it.length > 0) ?? [
+    // If only a host's agent hangs, its pods serve, so that host is better than an avoided one.
+    const running = live.filter(({ id }) => !this.#hung.includes(id));
+    const warm = running.filter(({ id }) => (entry.warmAt.get(this.#hostOf(id)) ?? 0) <= now);
+    const nodes = [warm, running, live, usable].find((it) => it.length > 0) ?? [
       { id: selfId, endpoints: 1 },
     ];
     const plan = {
@@ -402,9 +405,10 @@ export class Spreader {
           ([index, peers]) => this.#links.get(index) === peers && this.#publish(peers, others),
         );
         this.#expireRoutes(others);
-        const avoided = [...(this.#deps.avoidedIds?.() ?? []), ...this.#hungIds(others)];
-        if (avoided.join() !== this.#avoided.join()) {
+        const [avoided, hung] = [this.#deps.avoidedIds?.() ?? [], this.#hungIds(others)];
+        if (avoided.join() !== this.#avoided.join() || hung.join() !== this.#hung.join()) {
           this.#avoided = avoided;
+          this.#hung = hung;
           this.#updateAt = 0;
         }
         if (changed.length > 0 || clock.now() >= this.#updateAt) this.#update();
