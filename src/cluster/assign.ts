@@ -19,7 +19,7 @@ import type {
 } from './spec/spec.ts';
 import { findVip } from './spec/vip-index.ts';
 import { withDiscoveredBackends } from './state/kubernetes.ts';
-import { type Path, pathBetween } from './state/link-test.ts';
+import { maySearch, type Path, pathBetween } from './state/link-test.ts';
 import { type ClusterState, type Member, memberById } from './state/state.ts';
 import { describeFault } from './status/link-test.ts';
 import type { ClusterView } from './view.ts';
@@ -276,11 +276,13 @@ function relayDuty(frontend: FrontendSpec, state: ClusterState, selfId?: NodeId)
       const problem = `${name} cannot relay: it lacks a working nft or the VIP's interface`;
       return { address: hostOf(address), carriesEstablished: false, problem };
     }
-    const path = pathBetween(state.paths, { address: frontend.vip }, selfId ?? id, id);
+    const vip = { address: frontend.vip };
+    const path = pathBetween(state.paths, vip, selfId ?? id, id);
     if (path.carriesNew) return [];
     const fault = path.fault && describeFault(state, path.fault);
     const problem = fault && `${fault.message} (${fault.hint})`;
-    return { address: hostOf(address), carriesEstablished: path.carriesEstablished, problem };
+    const carriesEstablished = maySearch(state.paths, vip, selfId ?? id, id);
+    return { address: hostOf(address), carriesEstablished, problem };
   });
   return {
     macs: members.flatMap(relayMacs),

@@ -100,7 +100,7 @@ export function pathBetween(
 }
 
 /**
- * Whether the holder of a spread VIP may ask `member` for a connection. A search that sends a
+ * Whether a holder that spreads or relays may ask `member` for a connection. A search that sends a
  * packet into a filter ends there, and the client hangs instead of being reset.
  *
  * Some members are never tested, such as a voter that is no Node. An anti-spoofing filter sits at

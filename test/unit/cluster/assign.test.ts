@@ -11,6 +11,7 @@ import {
 import { bestSuccessor, learnersToPromote } from '../../../src/cluster/membership/promotion.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
+import { linkPaths, type PathResult } from '../../../src/cluster/state/link-test.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { leaseMs, timingOf, timingProblems } from '../../../src/cluster/timing/timing.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
@@ -355,4 +356,21 @@ test('a NIC that carries only pools does not count against the relay', () => {
   assert.deepEqual(relayWith({ poolMacs: [second] }), [{ macs: [own], hosts, awaited: [] }]);
   assert.match(JSON.stringify(relayWith({ poolMacs: [own, second] })), /n1 cannot relay/);
   assert.deepEqual(relayWith({}), [{ problem: 'n1 has several NICs on the VIP networks' }]);
+});
+
+test('behind an anti-spoofing filter, the relay skips an untested member too', () => {
+  const members = ['n1', 'n2', 'n3'].map((name, at) =>
+    member(name, { formatVersion: 11, macs: [`02:00:00:00:00:0${at}`] }),
+  );
+  const [self = '', tested, ...untested] = members.map(({ id }) => id);
+  const carried = (result: PathResult): readonly boolean[] =>
+    state.spec.frontends.flatMap((frontend) => {
+      const link = linkPaths([frontend.vip], [self, tested ?? '', ...untested], (from, to) =>
+        from === self && to === tested ? result : 'untested',
+      );
+      const { relay } = frontendDuty(frontend, { ...state, members, paths: [link] }, self);
+      return 'problem' in relay ? [] : (relay.unproven ?? []).map((it) => it.carriesEstablished);
+    });
+  assert.deepEqual(carried('source'), [false, false]);
+  assert.deepEqual(carried('untested'), [true, true]);
 });
