@@ -245,9 +245,12 @@ for (const { family, net, slot } of [
     expect({ ...opening, ttl: 17 }, TC_ACT_UNSPEC);
     expect({ source }, TC_ACT_UNSPEC);
 
+    // A repeated SYN shows that NAT has failed, and is refused.
+    expect(opening, TC_ACT_OK);
+
     // The holder's own backend comes first if it listens.
     configure([1, 2, 0], { members: withMac });
-    expect(opening, TC_ACT_UNSPEC);
+    expect({ ...opening, sequence: 2_000 }, TC_ACT_UNSPEC);
     assert.deepEqual(counts(), ['0/1', '0/0', '0/0']);
   });
 

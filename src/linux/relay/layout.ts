@@ -16,7 +16,7 @@ export const SizeOf = {
   frontendKey: 24,
   frontend: 72,
   sender: 8,
-  exception: 12,
+  exception: 16,
   flowKey: 48,
   sourceKey: 48,
   flow: 12,

@@ -62,9 +62,13 @@ struct exception {
     NOT_RELAYED,
     /* Its client runs on another member. */
     MEMBER_CLIENT,
+    /* The same, but only that member's backend was left, so the holder's NAT carries it. */
+    BALANCED,
   } kind;
   /* For MEMBER_CLIENT: that member's `numbers`. */
   __u32 client_host;
+  /* For BALANCED: the sequence number of the SYN. */
+  __u32 seq;
 };
 
 /* A connection as the client sees it. */
@@ -158,7 +162,7 @@ extern struct bpf_map scratch; /* per-CPU array of one packet */
 _Static_assert(sizeof(struct frontend_key) == 24, "update layout.ts");
 _Static_assert(sizeof(struct frontend) == 72, "update layout.ts");
 _Static_assert(sizeof(struct sender) == 8, "update layout.ts");
-_Static_assert(sizeof(struct exception) == 12, "update layout.ts");
+_Static_assert(sizeof(struct exception) == 16, "update layout.ts");
 _Static_assert(sizeof(struct flow_key) == 48, "update layout.ts");
 _Static_assert(sizeof(struct flow) == 12, "update layout.ts");
 _Static_assert(sizeof(struct handshake) == 32, "update layout.ts");

@@ -47,7 +47,7 @@ enum tag {
   TAG_ACCEPTED = 0x48460002,
   /* The same, but rules.ts drops the packet unless conntrack knows its connection. */
   TAG_TENTATIVE = 0x48460003,
-  /* No member has the connection, and rules.ts resets it. */
+  /* No member has the connection or can get it, and rules.ts resets it. */
   TAG_DECLINED = 0x48460004,
   /* The relay cannot serve this new connection, and rules.ts balances it with NAT. */
   TAG_BALANCED = 0x48460005,
@@ -211,6 +211,7 @@ static __always_inline void add_exception(struct packet *packet, const struct fr
   packet->arg.exception.generation = frontend->generation;
   packet->arg.exception.kind = kind;
   packet->arg.exception.client_host = packet->sender;
+  packet->arg.exception.seq = packet->seq;
   bpf_map_update_elem(&exceptions, &packet->flow, &packet->arg.exception, BPF_ANY);
 }
 
@@ -238,7 +239,7 @@ static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet 
   }
 
   const struct exception *exception = find_exception(packet, frontend);
-  if (exception) return exception->kind == NOT_RELAYED;
+  if (exception) return exception->kind != MEMBER_CLIENT;
   if (is_unmixed) return false;
   /* The proxy's sockets have the VIP as their local address. */
   __u32 state = release_socket(
@@ -266,6 +267,18 @@ static __always_inline void note_member_client(struct packet *packet,
   if (!exception || exception->kind != MEMBER_CLIENT) return;
   packet->is_member_client = true;
   packet->client_host = exception->client_host;
+}
+
+/*
+ * The relay's self-test does not cover NAT, which a firewall on the holder may block. If a client
+ * repeats a SYN that was left to NAT, it is therefore refused, instead of waiting for its timeout.
+ */
+static __always_inline bool repeats_balanced_syn(struct packet *packet,
+                                                 const struct frontend *frontend) {
+  if (!is_syn(packet)) return false;
+  const struct exception *exception = find_exception(packet, frontend);
+
+  return exception && exception->kind == BALANCED && exception->seq == packet->seq;
 }
 
 /* Members filter too, but one whose agent is stopped may have an outdated list. */
@@ -345,7 +358,7 @@ static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet
   assign_handshake(packet, route.member);
   /* Only the client's own host is left, which accepts the connection from another source address. */
   if (route.member == NO_MEMBER && is_syn(packet) && frontend->accepting & packet->client_host) {
-    add_exception(packet, frontend, NOT_RELAYED);
+    add_exception(packet, frontend, BALANCED);
     return deliver(skb, TAG_BALANCED);
   }
   if (route.member == NO_MEMBER)
@@ -379,6 +392,8 @@ SEC("tc") int relay(struct __sk_buff *skb) {
   } else if (origin == FROM_CLIENT || packet->ttl > TTL_FIRST_RETURN) {
     /* On its first hop, a member's packet may come from a client on that member. */
     if (deadline_is_valid(CELL_LEASE_DEADLINE)) {
+      if (origin == OFFERED && repeats_balanced_syn(packet, frontend))
+        return deliver(skb, TAG_DECLINED);
       if (bypasses_relay(skb, packet, frontend, origin)) return deliver(skb, TAG_ACCEPTED);
       if (origin == OFFERED) note_member_client(packet, frontend, OFFERED);
       if (packet->is_member_client) origin = FROM_CLIENT;
