@@ -26,7 +26,7 @@ import { deleteTable } from './nftables/removal.ts';
 import { ACCESS_TABLE } from './nftables/source-filter.ts';
 import { removeLinkTestRoutes } from './packets/link-test-socket.ts';
 import { SELF_TEST_TABLE } from './packets/self-test.ts';
-import { stopBalancingLocalClients } from './relay/local-balancing.ts';
+import { stopRetryingLocalClients } from './relay/local-retries.ts';
 import { removeRelay } from './relay/relay.ts';
 import { RELAY_TABLE } from './relay/rules.ts';
 import { limitEgress } from './responder/egress.ts';
@@ -87,7 +87,7 @@ export function sweepAfterAgent(dataDir: string): Swept {
   const mute = recordedUnmanaged(dataDir);
   const kept = soleRecord(dataDir).left();
   const swept = sweep({ fencesStay: mute.length > 0, kept });
-  const removed = [...vips, ...swept, ...stopBalancingLocalClients()];
+  const removed = [...vips, ...swept, ...stopRetryingLocalClients()];
   return { removed, ...(mute.length > 0 && { mute }), ...(kept.length > 0 && { kept }) };
 }
 

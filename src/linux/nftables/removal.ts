@@ -2,6 +2,7 @@
  * Deletes our tables and empties our sets and chains through netlink, which works even if the `nft`
  * program is missing or crashes.
  */
+import { NFTA_RULE_CHAIN, NFTA_RULE_TABLE } from '../constants.ts';
 import { Errno, unless } from '../libc.ts';
 import { attribute, cString } from '../netlink/message.ts';
 import type { NetlinkRequest } from '../netlink/socket.ts';
@@ -24,8 +25,6 @@ const NFNL_MSG_BATCH_END = 17;
 const NFT_MSG_DELTABLE = (NFNL_SUBSYS_NFTABLES << 8) | 2;
 const NFT_MSG_DELRULE = (NFNL_SUBSYS_NFTABLES << 8) | 8;
 const NFT_MSG_DELSETELEM = (NFNL_SUBSYS_NFTABLES << 8) | 14;
-const NFTA_RULE_TABLE = 1;
-const NFTA_RULE_CHAIN = 2;
 
 /**
  * Deletes the table, and blocks until it is gone. Returns a list with the table's description,

@@ -192,8 +192,8 @@ ${SENDING}${REFUSING}${retryChains('oifname != @links')}`,
  * would not use it as the holder.
  *
  * The holder serves a member's own clients too, but it does not balance them, and must keep a
- * record of each connection (relay.bpf.c). So they go there only while the member has no agent to
- * keep its list of backends up to date.
+ * record of each connection (relay.bpf.c). So they go there only once the agent has stopped, and
+ * no longer keeps the list of backends up to date.
  */
 function balancesLocalClients({ relay, backends, isRetired = false }: HostedPlan): boolean {
   return relay.leads || (!isRetired && backends.length > 0);

@@ -25,6 +25,7 @@ interface Client {
   readonly name: string;
   /** The member on which it runs, if any. */
   readonly host: Host | null;
+  readonly dataPath: string;
   readonly traffic: Traffic;
 }
 
@@ -52,7 +53,7 @@ const scenario = scenarios({
       for (const [dataPath, port] of Object.entries(PORTS)) {
         const target = { address: lab.vip, port, everyMs: EVERY_MS, giveUpMs: 2_000 };
         const traffic = await Traffic.start(from, target);
-        clients.push({ name: `${from.name} by ${dataPath}`, host, traffic });
+        clients.push({ name: `${from.name} by ${dataPath}`, host, dataPath, traffic });
       }
     }
   },
@@ -96,10 +97,12 @@ async function failureOf(
   return (await until(judge, { everyMs: 300, what: `the connections of ${name}` })).failure;
 }
 
-/** @param frozen a host whose clients are not judged, because its rules stay as they were */
-async function assertServed(broken: readonly Host[], frozen?: Host): Promise<void> {
+async function assertServed(
+  broken: readonly Host[],
+  isExempt: (client: Client) => boolean = () => false,
+): Promise<void> {
   const names = broken.map(({ name }) => name);
-  const judged = clients.filter(({ host }) => host !== frozen);
+  const judged = clients.filter((client) => !isExempt(client));
   const failures = await Promise.all(judged.map((client) => failureOf(client, names)));
   assert.deepEqual(
     failures.filter((failure) => failure !== null),
@@ -124,6 +127,15 @@ const AGENT_FAULTS = {
     return async () => host.resumeAgent();
   },
 } satisfies Readonly<Record<string, (host: Host) => Promise<() => Promise<unknown>>>>;
+
+/**
+ * Whether a client depends on rules that its host's agent can no longer update, which is a known
+ * issue. A frozen agent leaves all its rules. After a kill, `cleanup` leaves those of `relay`.
+ */
+function hasStaleRules({ host, dataPath }: Client, faulty: Host, agentFault: string): boolean {
+  if (host !== faulty) return false;
+  return agentFault === 'frozen' || (agentFault === 'killed' && dataPath === 'relay');
+}
 
 const SERVER_FAULTS = {
   unready: 'etcd-down',
@@ -166,7 +178,7 @@ for (const [serverFault, mode] of Object.entries(SERVER_FAULTS)) {
           const third = otherThan(scene, faulty, holder);
           const broken = { 'its own': faulty, "the holder's": holder, 'the third': third }[whose];
           await scene.server(broken.name).setMode(mode);
-          await assertServed([broken], agentFault === 'frozen' ? faulty : undefined);
+          await assertServed([broken], (client) => hasStaleRules(client, faulty, agentFault));
         });
       }
     }
@@ -178,17 +190,32 @@ scenario('all programs of a follower hang', async (scene) => {
   using repairs = new DisposableStack();
   hung.signalAll('SIGSTOP');
   repairs.defer(() => hung.signalAll('SIGCONT'));
-  await assertServed([hung], hung);
+  await assertServed([hung], (client) => hasStaleRules(client, hung, 'frozen'));
 });
 
-scenario('the agent of a follower is killed, and only its own server is left', async (scene) => {
-  const faulty = otherThan(scene, await untilSound(scene));
+/** The distinct outcomes of twelve connections from a host to the port of `relay`. */
+async function errorsOn({ lab }: Scene, host: Host): Promise<readonly (string | null)[]> {
+  const url = `line://${lab.vip}:${PORTS.relay}/whoami`;
+  const replies = await host.fetchAll(Array.from({ length: 12 }, () => url));
+  return [...new Set(replies.map(({ error }) => error))];
+}
+
+scenario('the agent of a follower is stopped, and only its own server is left', async (scene) => {
+  const holder = await untilSound(scene);
+  const faulty = otherThan(scene, holder);
   await using repairs = new AsyncDisposableStack();
-  const repair = await AGENT_FAULTS.killed(faulty);
+  const repair = await AGENT_FAULTS.stopped(faulty);
   repairs.defer(async () => void (await repair()));
   const others = scene.lab.hosts.filter((host) => host !== faulty);
   await Promise.all(others.map(({ name }) => scene.server(name).setMode('refuse')));
   await assertServed(others);
+
+  // The holder serves that follower's own clients with NAT. If it cannot, they must not hang.
+  const drop = 'chain forward { type filter hook forward priority 0; policy drop; }';
+  const outcome = await holder.exec(['nft', `table inet wall { ${drop}; }`]);
+  assert.equal(outcome.code, 0, outcome.stderr);
+  repairs.defer(async () => void (await holder.exec(['nft', 'delete table inet wall'])));
+  assert.deepEqual(await errorsOn(scene, faulty), ['ECONNREFUSED']);
 });
 
 scenario(
@@ -199,9 +226,7 @@ scenario(
     const repair = await AGENT_FAULTS.killed(faulty);
     repairs.defer(async () => void (await repair()));
     await Promise.all(scene.servers.map((server) => server.setMode('refuse')));
-    const url = `line://${scene.lab.vip}:${PORTS.relay}/whoami`;
-    const replies = await faulty.fetchAll(Array.from({ length: 12 }, () => url));
-    assert.deepEqual([...new Set(replies.map(({ error }) => error))], ['ECONNREFUSED']);
+    assert.deepEqual(await errorsOn(scene, faulty), ['ECONNREFUSED']);
   },
 );
 
@@ -226,3 +251,19 @@ scenario(
     assert.deepEqual({ streamEnds, openStreams }, { streamEnds: [], openStreams: 12 });
   },
 );
+
+scenario('what a host has opened after a kill survives a move to that host', async (scene) => {
+  const holder = await untilSound(scene);
+  const faulty = otherThan(scene, holder);
+  const repair = await AGENT_FAULTS.killed(faulty);
+  await using repairs = new AsyncDisposableStack();
+  repairs.defer(async () => void (faulty.agentRuns || (await repair())));
+  await using streams = await scene.traffic({ everyMs: 0, streams: 12 }, faulty);
+  await repair();
+  await untilSound(scene);
+  await holder.must(['transfer', faulty.name]);
+  await holderOtherThan(scene, holder);
+  await assertServed([]);
+  const { streamEnds, openStreams } = await streams.report();
+  assert.deepEqual({ streamEnds, openStreams }, { streamEnds: [], openStreams: 12 });
+});
