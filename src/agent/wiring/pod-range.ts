@@ -1,5 +1,6 @@
 /** Wires the check of kube-proxy's pod range. */
 import { hostOf } from '../../cluster/assign.ts';
+import { findVip } from '../../cluster/spec/vip-index.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import { vipsWithServices } from '../../cluster/state/vip-services.ts';
 import { parseProxySettings } from '../../services/avoidance/proxy-settings.ts';
@@ -15,7 +16,6 @@ export function wirePodRange(c: Components): PodRange {
   };
   return new PodRange({
     clock: c.deps.clock,
-    selfId: c.deps.config.node.id,
     ownAddress,
     held: () => {
       const { state } = c.node.view();
@@ -27,6 +27,8 @@ export function wirePodRange(c: Components): PodRange {
       ];
     },
     places: () => c.member.serviceVips.places(),
+    isAnnounced: (address) =>
+      findVip(c.node.view().state.spec.vips, address)?.announce !== undefined,
     readSettings: async () =>
       parseProxySettings(await readProxyConfig(httpGet, ownAddress()), ownAddress()),
     endpointMap: () => c.kubernetes.deadNodes.endpointMap,

@@ -8,6 +8,9 @@
  *
  * `Cluster` Services are not affected, because kube-proxy applies SNAT to all their clients. Nor is
  * IPVS mode, in which the pod range has no part in choosing an endpoint.
+ *
+ * A VIP may have no clients on the LAN at all: a routed VIP's can be anywhere, and
+ * `loadBalancerSourceRanges` can exclude the LAN. For such VIPs, the finding is only advice.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -18,7 +21,6 @@ import { podRangeSubject } from '../../cluster/findings/service-texts.ts';
 import { subnetOf } from '../../cluster/spec/pools.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { controlPlanePool } from '../../cluster/state/vip-services.ts';
-import type { NodeId } from '../../raft/types.ts';
 import type { Link } from '../../vip/ports.ts';
 import { decodeMap } from '../avoidance/map-codec.ts';
 import type { ProxySettings } from '../avoidance/proxy-settings.ts';
@@ -30,16 +32,27 @@ const MAX_NAMED_VIPS = 5;
 
 export interface PodRangeDeps {
   readonly clock: Clock;
-  readonly selfId: NodeId;
   /** This member's address. */
   readonly ownAddress: () => string;
   /** The VIPs with Services that this host holds, and that kube-proxy may forward. */
   readonly held: () => readonly Allocation[];
   readonly places: () => Pick<PoolInterfaces, 'place' | 'links' | 'otherLinks'>;
+  /** Whether this is a control-plane VIP that is announced as a route. */
+  readonly isAnnounced: (address: string) => boolean;
   /** Null if kube-proxy does not serve its settings. Never rejects. */
   readonly readSettings: () => Promise<ProxySettings | null>;
   readonly endpointMap: () => Uint8Array | null;
 }
+
+/** What the endpoint map says about one port of a `Local` Service. */
+interface LocalPort {
+  /** Absent if all clients are admitted. */
+  readonly sourceRanges: readonly string[] | undefined;
+  readonly hasSeveralNodes: boolean;
+}
+
+/** By VIP. */
+type LocalPorts = ReadonlyMap<string, readonly LocalPort[]>;
 
 /** Reads nothing while this host holds no VIP with a `Local` Service. */
 export class PodRange {
@@ -47,8 +60,8 @@ export class PodRange {
   /** The subnets that kube-proxy took for pods at the last reading. Empty if that failed. */
   #ranges: readonly string[] = [];
   #readAt: Millis = Number.NEGATIVE_INFINITY;
-  /** The result of {@link #vipsWithSeveralNodes}, and the endpoint map that it is from. */
-  #decoded: { readonly map: Uint8Array; readonly vips: ReadonlySet<string> } | null = null;
+  /** The result of {@link #localPorts}, and the endpoint map that it is from. */
+  #decoded: { readonly map: Uint8Array; readonly ports: LocalPorts } | null = null;
 
   constructor(deps: PodRangeDeps) {
     this.#deps = deps;
@@ -87,16 +100,16 @@ export class PodRange {
     );
     const overlapping = [...neighbors.values()].flatMap((vips) => {
       const overlap = vips[0] && this.#overlap(vips[0]);
-      return overlap ? { overlap, vips } : [];
+      return overlap ? { overlap: overlap.text, onLan: overlap.isRouted ? [] : vips } : [];
     });
     const overlap = overlapping[0]?.overlap;
     if (overlap === undefined) return [];
-    const vips = overlapping.flatMap((it) => it.vips);
+    const vips = overlapping.flatMap((it) => it.onLan);
     const code = 'kube-proxy-pod-range';
     const cause = `kube-proxy's pod range ${overlap}, so it takes the clients there for pods`;
-    const affected = vips.filter((vip) => this.#hasPodsElsewhere(vip)).map((it) => it.address);
+    const affected = vips.filter((vip) => this.#losesClients(vip)).map((it) => it.address);
     if (affected.length === 0) {
-      const message = `${cause}; a Local Service with pods on several nodes would lose connections`;
+      const message = `${cause}; a Local Service with pods on several nodes would fail for them`;
       return [{ code, subject, severity: 'advice', message }];
     }
     const message =
@@ -110,7 +123,7 @@ export class PodRange {
    * network. An overlap alone is not enough, because a network such as 10.0.0.0/8 may leave a part
    * of its addresses to the pods.
    */
-  #overlap({ address: vip, pool }: Allocation): string | undefined {
+  #overlap({ address: vip, pool }: Allocation): { text: string; isRouted: boolean } | undefined {
     const places = this.#deps.places();
     const { interface: name, isRouted = false } = places.place(vip, pool);
     const ownAddress = this.#deps.ownAddress();
@@ -128,37 +141,44 @@ export class PodRange {
         networks.push({ address: vip, text: `the network of pool ${pool}` });
       for (const { address, text } of networks) {
         const range = this.#ranges.find((it) => commonSubnet(it, address) !== null);
-        if (range !== undefined) return `${range} includes ${text} on ${link.name}`;
+        if (range !== undefined)
+          return { text: `${range} includes ${text} on ${link.name}`, isRouted };
       }
     }
     return undefined;
   }
 
-  #hasPodsElsewhere({ address, localMembers }: Allocation): boolean {
-    const hasOtherMember = localMembers?.some((id) => id !== this.#deps.selfId);
-    return hasOtherMember || this.#vipsWithSeveralNodes().has(address);
+  /**
+   * Whether the VIP admits clients in the pod range, and has pods on several nodes. False while
+   * this member has no endpoint map, because only that map has the source ranges.
+   */
+  #losesClients({ address }: Allocation): boolean {
+    if (this.#deps.isAnnounced(address)) return false;
+    const overlapsPods = (source: string): boolean =>
+      this.#ranges.some((range) => commonSubnet(range, source) !== null);
+    const ports = this.#localPorts().get(address) ?? [];
+    return ports.some((it) => it.hasSeveralNodes && (it.sourceRanges?.some(overlapsPods) ?? true));
   }
 
-  /**
-   * The cluster state does not list the pods on nodes that run no member, but the endpoint map
-   * does. Decoding it takes time, so this is called only once an overlap has been found.
-   */
-  #vipsWithSeveralNodes(): ReadonlySet<string> {
+  /** Decoding the map takes time, so this is called only once an overlap has been found. */
+  #localPorts(): LocalPorts {
     const map = this.#deps.endpointMap();
-    if (map === null) return new Set();
-    if (this.#decoded?.map !== map) this.#decoded = { map, vips: localVipsOnSeveralNodes(map) };
-    return this.#decoded.vips;
+    if (map === null) return new Map();
+    if (this.#decoded?.map !== map) this.#decoded = { map, ports: localPortsOf(map) };
+    return this.#decoded.ports;
   }
 }
 
-function localVipsOnSeveralNodes(map: Uint8Array): ReadonlySet<string> {
+function localPortsOf(map: Uint8Array): LocalPorts {
   try {
-    const routes = decodeMap(map).routes.filter(({ endpoints }) =>
-      endpoints.some(({ node }) => node !== endpoints[0]?.node),
-    );
-    return new Set(routes.flatMap(({ localVips = [] }) => localVips));
+    const ports = decodeMap(map).routes.flatMap(({ endpoints, localVips = [], sourceRanges }) => {
+      const hasSeveralNodes = endpoints.some(({ node }) => node !== endpoints[0]?.node);
+      const sources = sourceRanges?.map(String);
+      return localVips.map((vip) => ({ vip, hasSeveralNodes, sourceRanges: sources }));
+    });
+    return Map.groupBy(ports, ({ vip }) => vip);
   } catch {
     // The map comes from another host. A damaged one must not keep `status` from answering.
-    return new Set();
+    return new Map();
   }
 }

@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
+import { controlPlanePool } from '../../../src/cluster/state/vip-services.ts';
+import type { Route } from '../../../src/services/avoidance/endpoint-map.ts';
+import { encodeMap } from '../../../src/services/avoidance/map-codec.ts';
 import { parseProxySettings } from '../../../src/services/avoidance/proxy-settings.ts';
 import { PodRange } from '../../../src/services/holder/pod-range.ts';
 import type { Link } from '../../../src/vip/ports.ts';
@@ -19,6 +22,8 @@ const links = [
   link('vlan'),
   link('cni0', '10.244.1.1/24'),
 ];
+/** A control-plane VIP with `announce`. */
+const announced = '198.51.100.1';
 const interfaces: Readonly<Record<string, string>> = {
   '192.168.1.200': 'eth0',
   'fd00::200': 'eth0',
@@ -27,28 +32,47 @@ const interfaces: Readonly<Record<string, string>> = {
 };
 
 /** The alarms of n1, which holds these VIPs, and how often it has read kube-proxy's settings. */
-async function check(config: object, addresses: string[], localMembers: string[] | null) {
+async function check(
+  config: object,
+  addresses: string[],
+  localMembers: string[] | null,
+  sources: readonly (string[] | null)[] = [null],
+) {
+  // One port for each entry of `sources`, which are its source ranges.
+  const routes = sources.map((ranges, port): Route => {
+    const endpoints = (localMembers ?? []).map((node) => ({ address: '', node }));
+    const route = { service: 's', addresses, localVips: addresses, protocol: 'tcp', port };
+    return { ...route, endpoints, ...(ranges && { sourceRanges: ranges }) };
+  });
   const clock = new ManualClock();
   const text = JSON.stringify({ 'kubeproxy.config.k8s.io': { mode: '', ...config } });
   let reads = 0;
   const podRange = new PodRange({
     clock,
-    selfId: 'n1',
     ownAddress: () => '192.168.1.11',
-    held: () => addresses.map((address) => ({ address, pool: 'p', localMembers }) as Allocation),
+    held: () =>
+      addresses.map((address) => {
+        const pool = address === announced ? controlPlanePool : 'p';
+        return { address, pool, localMembers } as Allocation;
+      }),
     places: () => ({
       links,
       otherLinks: () => [],
       place: (address) => {
         const name = interfaces[address];
-        return { interface: name ?? 'lo', problem: null, ...(!name && { isRouted: true }) };
+        return {
+          interface: name ?? 'lo',
+          problem: null,
+          ...(!name && address !== announced && { isRouted: true }),
+        };
       },
     }),
     readSettings: async () => {
       reads++;
       return parseProxySettings(text, '');
     },
-    endpointMap: () => null,
+    isAnnounced: (address) => address === announced,
+    endpointMap: () => (routes.length > 0 ? encodeMap({ routes, nodes: [] }) : null),
   });
   podRange.alarms();
   await clock.advance(1_000);
@@ -78,7 +102,23 @@ test("only the VIPs on the range's network are named", async () => {
   ]) {
     assert.match((await check({ clusterCIDR }, all, both)).text, new RegExp(`^.*VIP ${vip}$`));
   }
-  assert.match((await check(wide, ['203.0.113.1'], both)).text, /^degraded .*on eth0/);
+});
+
+test('a routed VIP does not change the verdict, because its clients may be anywhere', async () => {
+  for (const vip of ['203.0.113.1', announced])
+    assert.match((await check(wide, [vip], both)).text, /^advice .*on eth0/);
+});
+
+test('source ranges that admit no client in the pod range keep the verdict', async () => {
+  const severityWith = async (...sources: (string[] | null)[]) =>
+    (await check(wide, ['192.168.1.200'], both, sources)).text.split(' ')[0];
+  assert.equal(await severityWith(['203.0.113.0/24']), 'advice');
+  assert.equal(await severityWith(['203.0.113.0/24', '192.168.1.5/32']), 'degraded');
+  assert.equal(await severityWith(['0.0.0.0/0']), 'degraded');
+  // Another Service on the same VIP admits everyone.
+  assert.equal(await severityWith(['203.0.113.0/24'], null), 'degraded');
+  // Without an endpoint map, the source ranges are unknown.
+  assert.equal(await severityWith(), 'advice');
 });
 
 test('a range that misdirects no client is not reported', async () => {
