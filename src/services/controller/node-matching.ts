@@ -7,13 +7,16 @@ interface KnownNode {
   readonly name: string;
   readonly addresses: readonly string[];
   readonly isNotReady: boolean;
-  readonly kubelet?: { readonly address: string };
+  readonly hasMachineId?: true;
+  readonly kubelet?: { readonly address: string; readonly port: number };
 }
 
 export interface NodeMatches {
   readonly memberByNode: ReadonlyMap<string, MemberHost>;
   /** The names of the Nodes that members' hosts have left behind under former names. */
   readonly stale: ReadonlySet<string>;
+  /** By member ID, the name of the Node that the rules chose, even if that Node is stale. */
+  readonly firstChoices: ReadonlyMap<string, string>;
   readonly ambiguous: readonly AmbiguousMember[];
 }
 
@@ -66,7 +69,8 @@ export function matchNodes(
     memberByNode.set(ready.name, member);
     for (const name of names) stale.add(name);
   }
-  return { memberByNode, stale: stale.difference(memberByNode), ambiguous };
+  const firstChoices = new Map([...nodeByMember].map(([{ id }, { name }]) => [id, name]));
+  return { memberByNode, stale: stale.difference(memberByNode), firstChoices, ambiguous };
 }
 
 /**
@@ -86,10 +90,20 @@ function candidatesOf(
     const byRule = rules.map((matches) => free.filter((node) => matches(node, member)));
     const found = byRule.find(({ length }) => length > 0) ?? [];
     const hosts = new Set(found.map(({ name, kubelet }) => kubelet?.address ?? name));
-    return hosts.size === 1 ? found : [];
+    return hosts.size === 1 && new Set(found.map(kindOf)).size === 1 ? found : [];
   }
   const onSameHost = free.filter(({ addresses }) =>
     addresses.some((address) => address === matched.kubelet?.address),
   );
-  return [matched, ...onSameHost.filter((node) => rules.some((matches) => matches(node, member)))];
+  const alike = onSameHost.filter((node) => kindOf(node) === kindOf(matched));
+  return [matched, ...alike.filter((node) => rules.some((matches) => matches(node, member)))];
+}
+
+/**
+ * A virtual kubelet that runs on a host may register a Node with that host's address. Unlike the
+ * host's own kubelet under a new name, it listens on another port, or reports no machine ID. So two
+ * Nodes can be the same kubelet's only if they are of the same kind.
+ */
+function kindOf({ kubelet, hasMachineId }: KnownNode): string {
+  return `${kubelet?.port} ${hasMachineId === true}`;
 }

@@ -56,6 +56,8 @@ export interface KubeNode {
   readonly runsServiceLb?: boolean;
   /** Cilium has run on it. */
   readonly hasCilium?: true;
+  /** Its kubelet reports a machine ID, which a virtual kubelet does not. */
+  readonly hasMachineId?: true;
   /** Absent while the Node has no address. */
   readonly kubelet?: Omit<MemberKubelet, 'id' | 'node'>;
 }
@@ -106,6 +108,7 @@ export function summarizeNode(node: V1Node): KubeNode {
       'node.kubernetes.io/exclude-from-external-load-balancers' in labels || isBeingRemoved,
     ...(serviceLb !== undefined && { runsServiceLb: serviceLb }),
     ...(status?.conditions?.some(({ reason }) => reason === 'CiliumIsUp') && { hasCilium: true }),
+    ...(status?.nodeInfo?.machineID && { hasMachineId: true }),
     isCordoned: spec?.unschedulable === true || isBeingRemoved,
     isNotReady: (status?.conditions ?? []).some(({ type, status }) =>
       type === 'Ready' ? status !== 'True' : type === 'NetworkUnavailable' && status === 'True',
@@ -164,14 +167,19 @@ export class Topology {
   readonly #members: readonly MemberHost[];
   /** Without the Nodes that members' hosts have left behind. */
   readonly #nodes: readonly KubeNode[];
+  /** The labels of the Nodes that members were matched to before their hosts were renamed. */
+  readonly #formerLabels: readonly { readonly id: string; readonly labels: Labels }[];
   readonly #slices: ReadonlyMap<string, readonly Slice[]>;
   readonly #memberByNode: ReadonlyMap<string, MemberHost>;
 
   constructor(members: readonly MemberHost[], nodes: readonly KubeNode[], slices: Iterable<Slice>) {
-    const { memberByNode, stale, ambiguous } = matchNodes(members, nodes);
+    const { memberByNode, stale, firstChoices, ambiguous } = matchNodes(members, nodes);
     this.ambiguousMembers = ambiguous;
     this.#members = members;
     this.#nodes = nodes.filter(({ name }) => !stale.has(name));
+    this.#formerLabels = [...firstChoices]
+      .filter(([, name]) => stale.has(name))
+      .map(([id, name]) => ({ id, labels: nodes.find((it) => it.name === name)?.labels ?? {} }));
     this.#slices = Map.groupBy(slices, ({ service }) => service);
     this.#memberByNode = memberByNode;
   }
@@ -273,9 +281,16 @@ export class Topology {
     return this.idsOn(this.#nodes.map(({ name }) => name));
   }
 
+  /**
+   * A host that registers under a new name gets a Node without the labels that the operator had
+   * added. Its member would leave its pools, so the old Node's labels count too, until that Node is
+   * deleted.
+   */
   selectedIds(selectors: readonly LabelSelector[]): readonly string[] {
     const selected = this.#nodes.filter(({ labels = {} }) => matchesAny(selectors, labels));
-    return this.idsOn(selected.map(({ name }) => name));
+    const former = this.#formerLabels.filter(({ labels }) => matchesAny(selectors, labels));
+    const ids = [...this.idsOn(selected.map(({ name }) => name)), ...former.map(({ id }) => id)];
+    return [...new Set(ids)].sort();
   }
 
   excludedIds(): readonly string[] {

@@ -1,7 +1,7 @@
 /** Mapping nodes to members, local endpoints, and the discovery of API servers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { V1Endpoint } from '@kubernetes/client-node';
+import type { V1Endpoint, V1NodeSystemInfo } from '@kubernetes/client-node';
 import {
   type KubeNode,
   nonMember,
@@ -185,4 +185,44 @@ test('a member that matches the Nodes of several hosts gets none of them', () =>
       assert.deepEqual([found.nodeOf('n1'), found.ambiguousMembers], [undefined, []]);
     }
   }
+});
+
+test("the labels of a renamed host's old Node select the member until that Node is deleted", () => {
+  const old = { ...registered('n1', 'Unknown', '10.0.0.1'), labels: { edge: 'old' } };
+  const current = { ...registered('renamed', 'True', '10.0.0.1'), labels: { edge: 'new' } };
+  const selected = (listed: readonly KubeNode[], edge: string): readonly string[] =>
+    new Topology(members, listed, []).selectedIds([{ matchLabels: { edge } }]);
+  assert.deepEqual(selected([old, current], 'old'), ['id1']);
+  assert.deepEqual(selected([old, current], 'new'), ['id1']);
+  assert.deepEqual(selected([current], 'old'), []);
+});
+
+test("a virtual kubelet with the host's address is not taken for the member's Node", () => {
+  const nodeOf = (name: string, ready: string, Port: number, machineID: string): KubeNode =>
+    summarizeNode({
+      metadata: { name },
+      status: {
+        addresses: [{ type: 'InternalIP', address: '10.0.0.1' }],
+        conditions: [{ type: 'Ready', status: ready }],
+        daemonEndpoints: { kubeletEndpoint: { Port } },
+        nodeInfo: { machineID } as V1NodeSystemInfo,
+      },
+    });
+  for (const other of [
+    nodeOf('virtual', 'True', 10_250, ''),
+    nodeOf('second', 'True', 10_350, 'a'),
+  ]) {
+    for (const ready of ['True', 'Unknown']) {
+      for (const [name, expected] of [
+        ['n1', 'n1'],
+        ['first', undefined],
+      ] as const) {
+        const found = new Topology(members, [nodeOf(name, ready, 10_250, 'a'), other], []);
+        assert.deepEqual([found.nodeOf('n1'), found.ambiguousMembers], [expected, []]);
+      }
+    }
+  }
+  // A host that was installed again has another machine ID.
+  const both = [nodeOf('n1', 'Unknown', 10_250, 'a'), nodeOf('renamed', 'True', 10_250, 'b')];
+  assert.equal(new Topology(members, both, []).nodeOf('n1'), 'renamed');
 });
