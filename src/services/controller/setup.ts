@@ -195,7 +195,10 @@ function chooseCredentials(
   if (user === null) return;
   const { tokenFile } = users.find(({ name }) => name === user.name)?.user ?? {};
   let { token } = user;
-  if (typeof tokenFile === 'string' && tokenFile !== '') {
+  // The file may be replaced while a command waits, and the token that it had may then expire. So
+  // the file is read for each request. While it is unreadable, the last token stays in use.
+  const currentToken = (): string | undefined => {
+    if (typeof tokenFile !== 'string' || tokenFile === '') return token;
     const path = resolve(directory, tokenFile);
     try {
       checkCredentialFile(path);
@@ -203,10 +206,13 @@ function chooseCredentials(
     } catch (error) {
       if (!token) throw error;
     }
-  }
-  if (user.exec && !(token || user.certData || user.certFile))
+    return token;
+  };
+  const hasToken = Boolean(currentToken());
+  if (user.exec && !(hasToken || user.certData || user.certFile))
     config.addAuthenticator(credentialPlugin(user.exec, directory, target));
-  Object.assign(user, { token, exec: undefined });
+  Object.assign(user, { exec: undefined });
+  Object.defineProperty(user, 'token', { get: currentToken });
 }
 
 /**
