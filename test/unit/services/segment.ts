@@ -185,6 +185,8 @@ export interface ClusterOptions {
   /** The others are speakers. By default, all hosts vote. */
   readonly voters?: number;
   readonly notReadyIds?: readonly string[];
+  /** The members whose nodes are shutting down. */
+  readonly avoidedIds?: readonly string[];
 }
 
 /** Stands in for the leader. */
@@ -237,6 +239,7 @@ export class SegmentCluster {
         clock,
         log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
         isCutOff: () => !host.hasGrant,
+        avoidedIds: () => [...(this.#options.avoidedIds ?? [])],
         refuses: async (address) =>
           this.hosts.some((it) => it.address === address && it.agent === null && !it.isHung),
         table,

@@ -294,6 +294,28 @@ for (const isHung of [true, false]) {
   });
 }
 
+test('a hung spread node gets the new connections if all others are shutting down', async () => {
+  const avoidedIds: string[] = [];
+  const { segment, cluster, first, second } = await begin({ isSpread: true, avoidedIds });
+  const planned = (): readonly string[] | undefined => first.responder.spreads.plans.get(vip)?.macs;
+  const others = cluster.hosts.filter((host) => host !== second);
+  cluster.kill(Object.assign(second, { isHung: true }));
+  await segment.run(12_000);
+  assert.deepEqual(
+    planned(),
+    others.map(({ mac }) => mac),
+  );
+
+  avoidedIds.push(...others.map(({ id }) => id));
+  await segment.run(1_000);
+  assert.deepEqual(planned(), [second.mac]);
+
+  // The holder's own node is no longer shutting down.
+  avoidedIds.shift();
+  await segment.run(1_000);
+  assert.deepEqual(planned(), [first.mac]);
+});
+
 test('a node that has hung for long keeps its connections for 10 s after it is not ready', async () => {
   const notReadyIds: string[] = [];
   const { segment, cluster, first, second } = await begin({ isSpread: true, notReadyIds });
