@@ -167,19 +167,27 @@ export class Sampler {
   }
 
   /**
-   * Runs probes on a member, and counts a `relayed` SYN for a spread VIP as unanswered.
+   * Runs probes on a member. A `relayed` SYN for a spread VIP is sent again by the VIP's holder,
+   * and the outcome of that second SYN counts.
    *
    * Suppose that n4 has lost kube-proxy's rules. It routes the SYN on to the holder, which answers.
    * For other VIPs that proves nothing, because some service proxies do let the node with the pod
    * reply in place of the node that got the SYN. But each node of a spread VIP has a pod of its
-   * own, and must answer itself.
+   * own, and must answer itself. The prober sees the same, however, if n4 does answer, and its
+   * route to the prober leads through the holder. Only then is the holder's own SYN answered.
    */
   async #run({ vips }: Group, prober: NodeId, probes: readonly Probe[]): Promise<Result[]> {
-    return (await this.#deps.run(prober, probes)).map((result) =>
-      result.outcome === 'relayed' && vips.get(result.address)?.spread !== undefined
-        ? { ...result, outcome: 'silent' }
-        : result,
-    );
+    const { run } = this.#deps;
+    const byHolder = Map.groupBy(await run(prober, probes), ({ outcome, address }) => {
+      const vip = vips.get(address);
+      return outcome === 'relayed' && vip?.spread !== undefined ? vip.holder : null;
+    });
+    const batches = [...byHolder].map(async ([holder, results]) => {
+      if (holder === null) return results;
+      const again = results.map(({ prober: _prober, outcome: _outcome, ...probe }) => probe);
+      return (await run(holder, again)).map((result) => ({ ...result, prober }));
+    });
+    return (await Promise.all(batches)).flat();
   }
 
   #generalize({ group, snapshot, working }: Round): void {

@@ -38,6 +38,8 @@ class Model {
   drops: (probe: Probe, prober: string) => boolean = () => false;
   /** The members that have no rules of kube-proxy, and route each SYN on to the holder. */
   readonly withoutRules = new Set<string>();
+  /** Whether the members' routes to each other lead through each VIP's holder. */
+  routesViaHolder = false;
   /** The members whose host does not answer on the link. */
   readonly silentIds = new Set<string>();
   hasSourceRanges = false;
@@ -146,9 +148,11 @@ class Model {
 
   #outcome(probe: Probe, prober: string): ProbeOutcome {
     if (probe.kind !== 'held' && this.drops(probe, prober)) return 'silent';
-    if (probe.kind !== 'syn' || !this.withoutRules.has(probe.target)) return 'answered';
+    if (probe.kind !== 'syn') return 'answered';
     const holder = this.state.services.assignments.get(probe.address)?.owner;
-    return holder === probe.target || holder === prober ? 'silent' : 'relayed';
+    const involvesHolder = holder === probe.target || holder === prober;
+    if (this.withoutRules.has(probe.target)) return involvesHolder ? 'silent' : 'relayed';
+    return this.routesViaHolder && !involvesHolder ? 'relayed' : 'answered';
   }
 
   #place(): void {
@@ -302,6 +306,23 @@ test("a node with a pod is not blamed for having no interface on the pool's link
   model.stopAgent('m2');
   await model.clock.advance(30_000);
   assert.equal(model.commits, 0);
+});
+
+test('a spread node whose replies the holder routes is blamed only while it has no rules', async () => {
+  const localMembers = ['m0', 'm1', 'm2', 'm3'];
+  const spread = { nodes: localMembers.map((id) => ({ id, endpoints: 1 })), hasAffinity: false };
+  const model = await Model.settled(4, 4, (vip) => ({ ...vip, localMembers, spread }));
+  assert.equal(model.load('m3'), 1, 'one holder is not among the three probers');
+  model.routesViaHolder = true;
+  await model.clock.advance(30_000);
+  assert.equal(model.commits, 0);
+
+  model.withoutRules.add('m2');
+  await model.clock.advance(10_000);
+  assert.equal(model.spreadTo('m2'), 0);
+  model.withoutRules.clear();
+  await model.clock.advance(10_000);
+  assert.deepEqual([model.spreadTo('m2'), model.failures()], [4, []]);
 });
 
 test("the holder's reply for another node is no fault unless the VIP is spread", async () => {
