@@ -8,6 +8,7 @@ import { u32 } from '../../src/linux/netlink/message.ts';
 import { encodeSegment, type Segment, TcpFlag } from '../../src/linux/packets/self-test-packets.ts';
 import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
 import { FrontendFlag, SLOTS } from '../../src/linux/relay/layout.ts';
+import { MAP_SHAPES } from '../../src/linux/relay/maps.ts';
 import { Relay, type RelayEnd } from '../../src/linux/relay/relay.ts';
 import { RETURN_PROBE_SEQ } from '../../src/linux/relay/self-test.ts';
 import { enterFreshNamespace } from './netns.ts';
@@ -282,6 +283,16 @@ for (const { family, net, slot } of [
     expect({}, TC_ACT_UNSPEC);
     relay.forgetLeft(frontend);
     expect({}, TC_ACT_REDIRECT);
+  });
+
+  test(`members' own clients do not evict the record of another path's connection, IPv${family}`, () => {
+    configure([1], { flags: FrontendFlag.active | FrontendFlag.mixed });
+    relay.leave(frontend, { address: client, port: fromPort });
+    const opening = { ...syn, source, hasOptions: true, from: `${net}21` };
+    for (let port = 1; port <= 3 * MAP_SHAPES.exceptions.maxEntries; port++) {
+      testRun(program, encode({ ...opening, fromPort: port }));
+    }
+    expect({ source }, TC_ACT_UNSPEC);
   });
 
   test(`a remapped connection is followed by its sequence numbers, IPv${family}`, () => {

@@ -38,7 +38,7 @@ struct frontend {
   struct ip_address backend_address;
   /* The backend's address before the host was renumbered, or zero. */
   struct ip_address former_address;
-  /* Entries of `exceptions` with another generation are obsolete. */
+  /* Entries of `exceptions` and `clients` with another generation are obsolete. */
   __u32 generation;
   /* Bit mask of the members that are offered a new connection after those in `accepting`. */
   __u32 reserve;
@@ -143,8 +143,13 @@ extern struct bpf_map members;   /* hash: MAC address, padded to 8 bytes -> send
 extern struct bpf_map probes;    /* array of one probe */
 extern struct bpf_map sources;   /* LPM trie: source_key -> __u32 */
 
-/* Written by the holder's program, and by the agent. */
+/* The kind NOT_RELAYED. Written by the holder's program, and by the agent. */
 extern struct bpf_map exceptions; /* LRU: flow_key -> exception */
+/*
+ * The other kinds. A member without an agent adds an entry with each connection that it opens. In
+ * one map, those entries would evict the idle connections of other data paths.
+ */
+extern struct bpf_map clients; /* LRU: flow_key -> exception */
 
 /* See ownership.h. */
 extern struct bpf_map recent;   /* LRU: flow_key -> flow */

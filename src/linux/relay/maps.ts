@@ -36,6 +36,7 @@ export const MAP_SHAPES = {
   probes: shape(array, 4, SizeOf.probe, 1),
   sources: { ...shape(prefixTrie, SizeOf.sourceKey, 4, 16_384), growsOnDemand: true },
   exceptions: shape(recentlyUsed, SizeOf.flowKey, SizeOf.exception, 16_384),
+  clients: shape(recentlyUsed, SizeOf.flowKey, SizeOf.exception, 16_384),
   recent: shape(recentlyUsed, SizeOf.flowKey, SizeOf.flow, 16_384),
   remapped: shape(recentlyUsed, SizeOf.flowKey, SizeOf.flow, 16_384),
   counters: shape(hash, SizeOf.backendKey, SizeOf.handshakeCounters, FRONTENDS_MAX * ORDER_LENGTH),

@@ -212,12 +212,13 @@ static __always_inline void add_exception(struct packet *packet, const struct fr
   packet->arg.exception.kind = kind;
   packet->arg.exception.client_host = packet->sender;
   packet->arg.exception.seq = packet->seq;
-  bpf_map_update_elem(&exceptions, &packet->flow, &packet->arg.exception, BPF_ANY);
+  bpf_map_update_elem(kind == NOT_RELAYED ? &exceptions : &clients, &packet->flow,
+                      &packet->arg.exception, BPF_ANY);
 }
 
-static __always_inline const struct exception *find_exception(struct packet *packet,
-                                                              const struct frontend *frontend) {
-  const struct exception *exception = bpf_map_lookup_elem(&exceptions, &packet->flow);
+static __always_inline const struct exception *
+find_exception(struct bpf_map *map, struct packet *packet, const struct frontend *frontend) {
+  const struct exception *exception = bpf_map_lookup_elem(map, &packet->flow);
 
   return exception && exception->generation == frontend->generation ? exception : NULL;
 }
@@ -230,6 +231,7 @@ static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet 
 
   if (is_unmixed && origin == FROM_CLIENT) return false;
   if (is_syn(packet)) {
+    bpf_map_delete_elem(&clients, flow);
     if (frontend->flags & FRONTEND_ACTIVE) {
       bpf_map_delete_elem(&exceptions, flow);
       return false;
@@ -238,8 +240,9 @@ static __always_inline bool bypasses_relay(struct __sk_buff *skb, struct packet 
     return true;
   }
 
-  const struct exception *exception = find_exception(packet, frontend);
-  if (exception) return exception->kind != MEMBER_CLIENT;
+  if (find_exception(&exceptions, packet, frontend)) return true;
+  const struct exception *exception = find_exception(&clients, packet, frontend);
+  if (exception) return exception->kind == BALANCED;
   if (is_unmixed) return false;
   /* The proxy's sockets have the VIP as their local address. */
   __u32 state = release_socket(
@@ -262,7 +265,7 @@ static __always_inline void note_member_client(struct packet *packet,
                                                enum origin origin) {
   if (origin == OFFERED && is_syn(packet) && packet->tcp.doff > sizeof(struct tcphdr) / 4)
     add_exception(packet, frontend, MEMBER_CLIENT);
-  const struct exception *exception = find_exception(packet, frontend);
+  const struct exception *exception = find_exception(&clients, packet, frontend);
 
   if (!exception || exception->kind != MEMBER_CLIENT) return;
   packet->is_member_client = true;
@@ -276,7 +279,7 @@ static __always_inline void note_member_client(struct packet *packet,
 static __always_inline bool repeats_balanced_syn(struct packet *packet,
                                                  const struct frontend *frontend) {
   if (!is_syn(packet)) return false;
-  const struct exception *exception = find_exception(packet, frontend);
+  const struct exception *exception = find_exception(&clients, packet, frontend);
 
   return exception && exception->kind == BALANCED && exception->seq == packet->seq;
 }
