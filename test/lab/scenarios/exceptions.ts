@@ -71,6 +71,11 @@ const restarts: readonly (Step['kind'] | undefined)[] = [
   'upgrade',
   'promote',
 ];
+const interruptions: readonly (Step['kind'] | undefined)[] = [
+  ...restarts,
+  'stopped-agent',
+  'hung-agent',
+];
 
 export const exceptions: readonly Exception[] = [
   {
@@ -386,35 +391,10 @@ export const exceptions: readonly Exception[] = [
       !isFilterReported(history, violation.at),
   },
   {
-    name: 'If an agent stops or hangs before the first self-test, a filter hangs the connections of its host',
-    rules: [12],
+    name: 'If an agent stops, hangs or restarts before the first self-test, a filter hangs the connections of its host',
+    rules: [3, 6, 12],
     limit: 'docs/design/probes.md#effects',
-    applies: (violation, history) =>
-      currentState(history).network === 'anti-spoofing' &&
-      // The host is still untested for some seconds after its agent is back.
-      faultsDuring(history, violation).some(
-        ({ step, hosts, from }) =>
-          (step.kind === 'stopped-agent' || step.kind === 'hung-agent') &&
-          hosts.some((it) => acceptorsOf(violation, history).has(it)) &&
-          from < FIRST_SELF_TEST_MS &&
-          !isFilterReported(history, from),
-      ),
-  },
-  {
-    name: 'If an agent restarts before the first self-test, a filter hangs the connections of its host',
-    rules: [3, 6],
-    limit: 'docs/design/probes.md#effects',
-    applies: (violation, history) => {
-      const { step, from = Number.POSITIVE_INFINITY } = periodAt(history, violation.at) ?? {};
-      return (
-        currentState(history).network === 'anti-spoofing' &&
-        violation.client?.service != null &&
-        isOutside(violation.client) &&
-        restarts.includes(step?.kind) &&
-        from < FIRST_SELF_TEST_MS &&
-        !isFilterReported(history, from)
-      );
-    },
+    applies: isForwardedToUntestedHost,
   },
   {
     name: 'The clients that a stale announcement misleads can fail until the holder announces again',
@@ -444,12 +424,30 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
-    // MetalLB has no such probe, and keeps a VIP on any node that does not forward.
-    name: 'A node that does not forward keeps its clients if the Service probe cannot compare it with another',
-    rules: [1, 13],
+    name: 'A node that does not forward is not reported if the Service probe cannot compare it with another',
+    rules: [1],
+    limit: 'docs/guides/service-failover.md#nodes-that-cannot-forward',
+    applies: (violation, history) =>
+      unnoticedDrops(violation, history).some(({ isHolder, isSpreadTo }) => isHolder || isSpreadTo),
+  },
+  {
+    // MetalLB has no such probe, and keeps a VIP on any node that does not forward. But it sends
+    // clients only to the holder, so this reason does not extend to the other nodes of a spread VIP.
+    name: 'A holder that does not forward keeps its VIP if the Service probe cannot compare it with another node',
+    rules: [13],
+    limit: 'docs/guides/service-failover.md#nodes-that-cannot-forward',
+    applies: (violation, history) =>
+      unnoticedDrops(violation, history).some(({ isHolder }) => isHolder),
+  },
+  {
+    name: 'A node that does not forward keeps its share of a spread Service that has only UDP ports',
+    rules: [13],
     limit:
       'docs/reference/known-issues.md#some-connections-to-a-service-fail-and-the-verdict-stays-healthy',
-    applies: isDroppedUnnoticed,
+    applies: (violation, history) =>
+      unnoticedDrops(violation, history).some(
+        ({ service, isSpreadTo }) => isSpreadTo && !service.protocols.includes('tcp'),
+      ),
   },
   {
     // The lab has no watchdog, so its agents stay frozen for longer than real ones.
@@ -476,23 +474,53 @@ function isFilterReported({ samples }: History, at: number): boolean {
   );
 }
 
-/** Whether an outside client reaches a node that does not forward, where the probe is blind. */
-function isDroppedUnnoticed(violation: Violation, history: History): boolean {
-  const { client } = violation;
+/**
+ * A host takes part in the self-test only while its agent runs. If the agent is interrupted before
+ * the first test, the VIP moves, and the new holder forwards the host's connections into a filter
+ * that no member knows of. The host is still untested for some seconds after its agent is back, so
+ * this lasts until the next step begins.
+ */
+function isForwardedToUntestedHost(violation: Violation, history: History): boolean {
+  const { client, rule } = violation;
+  if (currentState(history).network !== 'anti-spoofing') return false;
   if (client === undefined || !isOutside(client)) return false;
+  // For the control plane, rule 3 has the exception about `relay`, and rule 6 must hold.
+  if (client.service === null && rule !== 12) return false;
+  const acceptors = acceptorsOf(violation, history);
+  const { from: stepAt = 0 } = periodAt(history, violation.at) ?? {};
+  return periodsDuring(history, {
+    since: Math.max(stepAt, violation.since),
+    at: violation.at,
+  }).some(
+    ({ step, hosts, from, refusal }) =>
+      interruptions.includes(step?.kind) &&
+      refusal === undefined &&
+      hosts.some((it) => acceptors.has(it)) &&
+      from < FIRST_SELF_TEST_MS &&
+      !isFilterReported(history, from),
+  );
+}
+
+/** The nodes that drop an outside client's new connections, where the Service probe is blind. */
+function unnoticedDrops(violation: Violation, history: History) {
+  const { client } = violation;
+  if (client === undefined || !isOutside(client)) return [];
   const faults = faultsDuring(history, violation);
   const dropping = faults.flatMap(({ step, hosts }) =>
     step.kind === 'no-forwarding' ? hosts : [],
   );
   const holders = holdersDuring(history, client.vip, violation);
-  return plansOf(violation, history).some(([service, state]) => {
-    const spreadOver = service.policy === 'spread' ? service.pods : [];
-    const isInPath = dropping.some((it) => holders.has(it) || spreadOver.includes(it));
+  return plansOf(violation, history).flatMap(([service, state]) => {
     const canCompare =
       isProbed(service, state) &&
       hasQuorum(state, faults) &&
       hasSoundCandidate(service, state, faults);
-    return isInPath && !canCompare;
+    if (canCompare) return [];
+    return dropping.map((host) => ({
+      service,
+      isHolder: holders.has(host),
+      isSpreadTo: service.policy === 'spread' && service.pods.includes(host),
+    }));
   });
 }
 

@@ -170,14 +170,25 @@ test("a dead node's pod excuses only kube-proxy's choice, until Kubernetes withd
   assert.ok(breaks(service, [power], { service: cluster, state: { deadPods: ['n3'] } }));
 });
 
-test('a node that does not forward excuses only its own clients, where the probe is blind', () => {
+test('a holder that does not forward excuses its outside clients, where the probe is blind', () => {
+  const holder: Injected = ['no-forwarding', 'n4'];
   const state = { probe: false };
+  assert.ok(breaks(service, [holder]));
+  assert.ok(!breaks(service, [holder], { state }));
+  assert.ok(!breaks(service, [holder], { service: { protocols: ['udp'] } }));
+  assert.ok(!breaks(service, [holder], { service: { sourceRanges: 'router' } }));
+  assert.ok(breaks(serviceOnNode, [holder], { state }));
+});
+
+test('another node that does not forward excuses only a spread Service without a TCP port', () => {
+  const udp = { protocols: ['udp'] } as const;
+  assert.ok(!breaks(service, [dropping], { service: udp }));
+  assert.ok(breaks(service, [dropping], { service: { ...udp, policy: 'Local' } }));
+  assert.ok(breaks(service, [['no-forwarding', 'n2']], { service: udp }));
+  assert.ok(breaks(serviceOnNode, [dropping], { service: udp }));
   assert.ok(breaks(service, [dropping]));
-  assert.ok(!breaks(service, [dropping], { state }));
-  assert.ok(!breaks(service, [dropping], { service: { protocols: ['udp'] } }));
-  assert.ok(!breaks(service, [dropping], { service: { sourceRanges: 'router' } }));
-  assert.ok(breaks(service, [dropping], { state, service: { policy: 'Local' } }));
-  assert.ok(breaks(serviceOnNode, [dropping], { state }));
+  assert.ok(breaks(service, [dropping], { state: { probe: false } }));
+  assert.ok(breaks(service, [dropping], { service: { sourceRanges: 'router' } }));
 });
 
 test("a hung agent excuses only its own host's clients of the control plane", () => {
