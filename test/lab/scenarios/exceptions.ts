@@ -359,6 +359,12 @@ export const exceptions: readonly Exception[] = [
       faultsOfAcceptor(violation, history).length > 0 && hasHolderWithoutPod(violation, history),
   },
   {
+    name: 'A lost connection hangs if the next holder still tracks an earlier one from the same port',
+    rules: [12],
+    limit: 'docs/design/connections.md#a-client-port-that-is-used-again',
+    applies: isTakenForEarlierConnection,
+  },
+  {
     name: 'While the only voter hangs, its Service connections wait for 40 s',
     rules: [12],
     limit: 'docs/design/connections.md#a-host-that-answers-again',
@@ -432,7 +438,7 @@ export const exceptions: readonly Exception[] = [
   },
   {
     // MetalLB has no such probe, and keeps a VIP on any node that does not forward. But it sends
-    // clients only to the holder, so this reason does not extend to the other nodes of a spread VIP.
+    // clients only to the holder, so this is no reason for the other nodes of a spread VIP.
     name: 'A holder that does not forward keeps its VIP if the Service probe cannot compare it with another node',
     rules: [13],
     limit: 'docs/guides/service-failover.md#nodes-that-cannot-forward',
@@ -499,6 +505,20 @@ function isForwardedToUntestedHost(violation: Violation, history: History): bool
       from < FIRST_SELF_TEST_MS &&
       !isFilterReported(history, from),
   );
+}
+
+/** Whether the VIP has returned to a host that got an earlier SYN from the connection's port. */
+function isTakenForEarlierConnection(violation: Violation, history: History): boolean {
+  const { client, port, since, at } = violation;
+  if (client?.service == null) return false;
+  // While no host answers for the VIP, the client sends to the MAC of the last one that did.
+  const receiversAt = (time: number): readonly string[] =>
+    history.answers.findLast((it) => it.vip === client.vip && it.at <= time && it.hosts.length > 0)
+      ?.hosts ?? [];
+  return history.handshakes
+    .filter((it) => it.client === client && it.port === port && it.at < since)
+    .flatMap((it) => receiversAt(it.at))
+    .some((host) => receiversAt(at).includes(host) && !receiversAt(since).includes(host));
 }
 
 /** The nodes that drop an outside client's new connections, where the Service probe is blind. */

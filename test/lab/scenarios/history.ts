@@ -36,10 +36,19 @@ export interface Break {
   readonly server: string | null;
 }
 
+/** The start of a TCP connection from a client's port, whether or not its SYN was answered. */
+export interface Handshake {
+  readonly client: Client;
+  readonly at: number;
+  readonly port: number;
+}
+
 /** An idle connection has sent again. */
 export interface Wake {
   readonly client: Client;
   readonly server: string;
+  /** The client's port. */
+  readonly port?: number | undefined;
   readonly openedAt: number;
   readonly at: number;
   /** When it got a reply or ended; null while it waits. */
@@ -98,6 +107,7 @@ export interface History {
   readonly states: { readonly at: number; readonly state: State }[];
   readonly periods: Period[];
   readonly attempts: Attempt[];
+  readonly handshakes: Handshake[];
   readonly breaks: Break[];
   readonly wakes: Wake[];
   readonly samples: Sample[];
@@ -111,6 +121,7 @@ export function emptyHistory(state: State): History {
   const lists = {
     periods: [],
     attempts: [],
+    handshakes: [],
     breaks: [],
     wakes: [],
     samples: [],

@@ -13,11 +13,11 @@ export function isDecided(wake: Wake, history: History): boolean {
 
 export function hangingConnections(history: History): Violation[] {
   return history.wakes.flatMap((wake): Violation[] => {
-    const { client, server, openedAt, at, answeredAt } = wake;
+    const { client, server, port, openedAt, at, answeredAt } = wake;
     const waitedMs = (answeredAt ?? history.now) - at;
     if (waitedMs <= ANSWER_WITHIN_MS || isUnserved(wake, history)) return [];
     const message = `a connection of client ${client.id} to ${server} sends, and hangs for 8 s`;
-    return [{ rule: 12, since: openedAt, at, client, server, message }];
+    return [{ rule: 12, since: openedAt, at, client, server, port, message }];
   });
 }
 

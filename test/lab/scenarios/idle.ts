@@ -4,7 +4,7 @@ import type { History, Wake } from './history.ts';
 import { serverOf } from './pool.ts';
 import { type Client, isOutside } from './scenario.ts';
 import { connectIn } from './sockets.ts';
-import { ATTEMPT_TIMEOUT_MS, portOf, type TrafficOptions } from './traffic.ts';
+import { ATTEMPT_TIMEOUT_MS, noteHandshake, portOf, type TrafficOptions } from './traffic.ts';
 
 const PER_CLIENT = 3;
 
@@ -31,6 +31,7 @@ export class IdleConnections implements Disposable {
     for (const client of clients.filter((it) => it.protocol === 'tcp' && isOutside(it))) {
       for (let left = PER_CLIENT; left > 0; left--) {
         const socket = connectIn(`${namespaceOf(client.place)}`, client.vip, portOf(client));
+        noteHandshake(this.#history, client, socket);
         const idle: Idle = { client, socket, openedAt: this.#history.now, server: null };
         this.#idle.add(idle);
         this.#sockets.push(socket);
@@ -53,7 +54,8 @@ export class IdleConnections implements Disposable {
     const history = this.#history;
     for (const { client, socket, openedAt, server } of this.#idle) {
       if (server === null) continue;
-      const wake: Wake = { client, server, openedAt, at: history.now, answeredAt: null };
+      const port = socket.localPort;
+      const wake: Wake = { client, server, port, openedAt, at: history.now, answeredAt: null };
       history.wakes.push(wake);
       socket.on('close', () => {
         wake.answeredAt = history.now;

@@ -40,6 +40,8 @@ export interface Violation extends Span {
   /** How a connection broke, and the host of its server. */
   readonly error?: string;
   readonly server?: string | null;
+  /** The client's port of a connection that hangs. */
+  readonly port?: number | undefined;
   /** A VIP and the hosts that answered for it at once. */
   readonly vip?: string;
   readonly hosts?: readonly string[];

@@ -48,6 +48,12 @@ export const portOf = ({ service }: Client): number =>
   service === null ? apiServerPort : SERVICE_PORT;
 const codeOf = (error: NodeJS.ErrnoException): string => error.code ?? error.message;
 
+/** Call right after `connectIn`, by which time the kernel has chosen the port. */
+export function noteHandshake(history: History, client: Client, { localPort }: Socket): void {
+  if (localPort !== undefined)
+    history.handshakes.push({ client, at: history.now, port: localPort });
+}
+
 export class Traffic {
   readonly #history: History;
   readonly #options: TrafficOptions;
@@ -137,6 +143,7 @@ export class Traffic {
     const { client, at } = attempt;
     const isLarge = this.#options.largeReplies && client.place === 'router';
     const socket = connectIn(namespace, client.vip, portOf(client));
+    noteHandshake(this.#history, client, socket);
     const pending = { attempt, sentAt: at, close: () => socket.destroy() };
     this.#pending.add(pending);
     let isEstablished = false;
@@ -188,6 +195,7 @@ export class Traffic {
   #open(client: Client, namespace: string): void {
     const { now } = this.#history;
     const socket = connectIn(namespace, client.vip, portOf(client));
+    noteHandshake(this.#history, client, socket);
     const times = { openedAt: now, sentAt: now, confirmedAt: -Infinity };
     const connection: Connection = { client, socket, server: null, ...times };
     this.#connections.add(connection);

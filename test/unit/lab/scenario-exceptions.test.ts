@@ -56,7 +56,7 @@ const healthy: Sample = {
 /** Times are in seconds. */
 type Timed = readonly [Step, host: string, from: number, to: number | null];
 
-/** A violation and what has led to it. Times are in seconds, and n2 holds all VIPs. */
+/** A violation and what has led to it. Times are in seconds, and n2 holds all VIPs by default. */
 interface Case {
   readonly rule: Violation['rule'];
   readonly span: readonly [since: number, at: number];
@@ -67,6 +67,8 @@ interface Case {
   readonly details?: Partial<Violation>;
   /** When `status` first names an anti-spoofing filter. */
   readonly filterFoundAt?: number;
+  readonly holder?: (at: number) => string | null;
+  readonly handshakes?: readonly (readonly [Client, port: number, at: number])[];
 }
 
 function isExcused(given: Case): boolean {
@@ -80,7 +82,12 @@ function isExcused(given: Case): boolean {
     history.periods.push({ step, hosts: [host], from: from * 1_000, to: to && to * 1_000 });
   }
   for (let time = 0; time <= history.now; time += 250) {
-    for (const { vip } of [outside, api]) history.answers.push({ at: time, vip, hosts: ['n2'] });
+    const host = given.holder ? given.holder(time / 1_000) : 'n2';
+    const hosts = host === null ? [] : [host];
+    for (const { vip } of [outside, api]) history.answers.push({ at: time, vip, hosts });
+  }
+  for (const [opener, port, second] of given.handshakes ?? []) {
+    history.handshakes.push({ client: opener, port, at: second * 1_000 });
   }
   if (filterFoundAt !== undefined) {
     const warnings = ['an anti-spoofing filter drops the client packets'];
@@ -165,7 +172,7 @@ test('an early interruption of an agent excuses nothing that a later step causes
   }
 });
 
-test('after a read-only disk, the next agent may miss the holders of Service VIPs for one grant', () => {
+test('after a read-only disk, the next agent may miss Service holders for one grant', () => {
   const alarm = (at: number, unserved = [outside.vip], member = 'n2'): Partial<Case> => {
     const sample: Sample = { ...healthy, member, at: at * 1_000, verdict: 'degraded', unserved };
     return { span: [at - 2, at], details: { member, sample, alarmSince: (at - 2) * 1_000 } };
@@ -184,7 +191,7 @@ test('after a read-only disk, the next agent may miss the holders of Service VIP
   );
 });
 
-test("while a bridged holder hangs, a verdict other than HEALTHY need not name the holder's VIP", () => {
+test('while a bridged holder hangs, a verdict other than HEALTHY need not name its VIP', () => {
   for (const kind of ['hung-host', 'hung-agent'] as const) {
     excusesOnly(
       {
@@ -208,7 +215,7 @@ test("while a bridged holder hangs, a verdict other than HEALTHY need not name t
   }
 });
 
-test('a bridged holder may go on failing the outside clients of a Cluster Service in a fault', () => {
+test('in a fault, a bridged holder may go on failing outside clients of a Cluster Service', () => {
   const steps: Timed[] = [[fault('stopped-agent'), 'n1', 5, null]];
   excusesOnly(
     { rule: 13, span: [25, 30], state: bridged, service: { policy: 'Cluster' }, steps },
@@ -237,6 +244,34 @@ test('the connections of a spread node may hang while its interface is missing',
       'a connection to another node': { details: { server: 'n2' } },
       'the interface is back': { steps: [[fault('recreated-link'), 'n3', 5, 12]] },
       'a pulled cable': { steps: [[fault('cable'), 'n3', 5, null]] },
+    },
+  );
+});
+
+test('a lost connection may hang on a holder that had an earlier one from the same port', () => {
+  const port = 40_000;
+  const own = [outside, port, 10] as const;
+  const heldBy = (first: string, last: string) => (at: number) => {
+    // The first holder is rebooting when it gets the earlier SYN.
+    if (at < 5) return at < 1 ? first : null;
+    return at < 15 ? 'n2' : last;
+  };
+  excusesOnly(
+    {
+      rule: 12,
+      span: [10, 25],
+      steps: [[fault('power'), 'n2', 14, null]],
+      details: { server: 'n2', port },
+      holder: heldBy('n3', 'n3'),
+      handshakes: [[outside, port, 2], own],
+    },
+    {
+      'a fresh port': { handshakes: [[outside, port + 2, 2], own] },
+      "another client's port": { handshakes: [[onNode, port, 2], own] },
+      'a later connection': { handshakes: [own, [outside, port, 20]] },
+      'a new holder': { holder: heldBy('n3', 'n1') },
+      'one host has accepted both': { holder: heldBy('n2', 'n2') },
+      'the control plane': { client: api, handshakes: [[api, port, 2]] },
     },
   );
 });
