@@ -446,13 +446,13 @@ export const exceptions: readonly Exception[] = [
       unnoticedDrops(violation, history).some(({ isHolder }) => isHolder),
   },
   {
-    name: 'A node that does not forward keeps its share of a spread Service that has only UDP ports',
+    name: 'A node that does not forward keeps its share of a spread Service that cannot be probed',
     rules: [13],
     limit:
       'docs/reference/known-issues.md#some-connections-to-a-service-fail-and-the-verdict-stays-healthy',
     applies: (violation, history) =>
       unnoticedDrops(violation, history).some(
-        ({ service, isSpreadTo }) => isSpreadTo && !service.protocols.includes('tcp'),
+        ({ isSpreadTo, canBeProbed }) => isSpreadTo && !canBeProbed,
       ),
   },
   {
@@ -521,8 +521,14 @@ function isTakenForEarlierConnection(violation: Violation, history: History): bo
     .some((host) => receiversAt(at).includes(host) && !receiversAt(since).includes(host));
 }
 
+interface UnnoticedDrop {
+  readonly canBeProbed: boolean;
+  readonly isHolder: boolean;
+  readonly isSpreadTo: boolean;
+}
+
 /** The nodes that drop an outside client's new connections, where the Service probe is blind. */
-function unnoticedDrops(violation: Violation, history: History) {
+function unnoticedDrops(violation: Violation, history: History): readonly UnnoticedDrop[] {
   const { client } = violation;
   if (client === undefined || !isOutside(client)) return [];
   const faults = faultsDuring(history, violation);
@@ -537,7 +543,7 @@ function unnoticedDrops(violation: Violation, history: History) {
       hasSoundCandidate(service, state, faults);
     if (canCompare) return [];
     return dropping.map((host) => ({
-      service,
+      canBeProbed: isProbed(service, state),
       isHolder: holders.has(host),
       isSpreadTo: service.policy === 'spread' && service.pods.includes(host),
     }));

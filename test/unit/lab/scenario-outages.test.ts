@@ -180,15 +180,15 @@ test('a holder that does not forward excuses its outside clients, where the prob
   assert.ok(breaks(serviceOnNode, [holder], { state }));
 });
 
-test('another node that does not forward excuses only a spread Service without a TCP port', () => {
+test('another node that does not forward excuses only a spread Service that cannot be probed', () => {
   const udp = { protocols: ['udp'] } as const;
   assert.ok(!breaks(service, [dropping], { service: udp }));
   assert.ok(breaks(service, [dropping], { service: { ...udp, policy: 'Local' } }));
   assert.ok(breaks(service, [['no-forwarding', 'n2']], { service: udp }));
   assert.ok(breaks(serviceOnNode, [dropping], { service: udp }));
   assert.ok(breaks(service, [dropping]));
-  assert.ok(breaks(service, [dropping], { state: { probe: false } }));
-  assert.ok(breaks(service, [dropping], { service: { sourceRanges: 'router' } }));
+  assert.ok(!breaks(service, [dropping], { state: { probe: false } }));
+  assert.ok(!breaks(service, [dropping], { service: { sourceRanges: 'router' } }));
 });
 
 test("a hung agent excuses only its own host's clients of the control plane", () => {
