@@ -33,7 +33,7 @@ export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
-    Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'refuses'>,
+    Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'probePort'>,
     Omit<LocalVipsDeps, 'view' | 'promiseMs' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<UntranslatedFlowsDeps, 'endUntranslated'>,

@@ -90,8 +90,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     refusingIds: () => c.rpc.peers().flatMap(({ id, isRefused }) => (isRefused ? id : [])),
     gatewayRanks: () => c.gateways.ranks(),
     avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
-    refuses: async (address, port) =>
-      (await tcpAnswer(clock, { address, port }, LATE_REPLY_MS)) === 'refuses',
+    probePort: (address, port) => tcpAnswer(clock, { address, port }, LATE_REPLY_MS),
     isBalancing: () => c.lb.isReady(),
     rng: c.random,
     options: {

@@ -5,25 +5,39 @@
  * stopped or crashed, n1's pods still serve their connections, which must be left alone. If the
  * whole host hangs, its clients should be reset. A TCP connection to the agent's port tells the two
  * cases apart: without an agent, n1's kernel refuses the connection, whereas a hung agent's port
- * stays open.
+ * stays open. A probe without any answer fits both cases: a firewall may drop it, or the hung agent's
+ * queue of connections may be full.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
+import type { Answer } from '../avoidance/host-probe.ts';
 
 const PROBE_EVERY_MS: Millis = 2_000;
 
+/** Consecutive probes that were not refused. */
+interface Series {
+  /** When the first probe was sent. */
+  readonly from: Millis;
+  /** When the latest probe was sent. */
+  readonly to: Millis;
+  /** Whether the port has accepted any of them. */
+  readonly wasOpen: boolean;
+}
+
 export class HangWatch {
   readonly #clock: Clock;
-  readonly #refuses: () => Promise<boolean>;
+  readonly #probe: () => Promise<Answer>;
   #probedAt = Number.NEGATIVE_INFINITY;
-  /**
-   * The times of the first and the latest probe in the current series of probes that were not
-   * refused. Null after a refusal, and after a pause in the probing.
-   */
-  #unrefused: { readonly from: Millis; readonly to: Millis } | null = null;
+  /** The current series. Null after a refusal, and after a pause in the probing. */
+  #unrefused: Series | null = null;
 
-  constructor(clock: Clock, refuses: () => Promise<boolean>) {
+  constructor(clock: Clock, probe: () => Promise<Answer>) {
     this.#clock = clock;
-    this.#refuses = refuses;
+    this.#probe = probe;
+  }
+
+  /** Whether the agent's port has accepted a probe of the current series. */
+  get wasOpen(): boolean {
+    return this.#unrefused?.wasOpen === true;
   }
 
   /**
@@ -36,8 +50,10 @@ export class HangWatch {
     if (now - this.#probedAt > 2 * PROBE_EVERY_MS) this.#unrefused = null;
     if (now - this.#probedAt >= PROBE_EVERY_MS) {
       this.#probedAt = now;
-      void this.#refuses().then((isRefused) => {
-        this.#unrefused = isRefused ? null : { from: this.#unrefused?.from ?? now, to: now };
+      void this.#probe().then((answer) => {
+        const from = this.#unrefused?.from ?? now;
+        const wasOpen = this.wasOpen || answer === 'accepts';
+        this.#unrefused = answer === 'refuses' ? null : { from, to: now, wasOpen };
       });
     }
     return this.#unrefused !== null && this.#unrefused.to - this.#unrefused.from >= forMs;

@@ -29,6 +29,7 @@ import type {
   Urgency,
 } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
+import type { Answer } from '../avoidance/host-probe.ts';
 import { HangWatch } from './hang-watch.ts';
 import { NEVER, Peer, SILENT_MS } from './peer.ts';
 import { PingSources } from './ping-sources.ts';
@@ -69,8 +70,8 @@ export interface LinkMembersDeps {
    * Whether this host has lost contact with the other agents, and so may itself be disconnected.
    */
   readonly isCutOff?: () => boolean;
-  /** Whether a TCP connection to this port is refused. */
-  readonly refuses?: (address: string, port: number) => Promise<boolean>;
+  /** Tries a TCP connection to this port. */
+  readonly probePort?: (address: string, port: number) => Promise<Answer>;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
 }
@@ -150,13 +151,13 @@ export class LinkMembers {
    * not heard, and then at least once a second; see hang-watch.ts.
    */
   isHung(id: NodeId, forMs: Millis): boolean {
-    const { clock, refuses } = this.#deps;
+    const { clock, probePort } = this.#deps;
     const peer = this.#recent(id);
-    if (peer === undefined || refuses === undefined || this.#ipOf(peer) === '') return false;
+    if (peer === undefined || probePort === undefined || this.#ipOf(peer) === '') return false;
     const watch =
       peer.hangs.get(forMs) ??
       new HangWatch(clock, () =>
-        refuses(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
+        probePort(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
       );
     peer.hangs.set(forMs, watch);
     return watch.hasLasted(forMs);
@@ -166,12 +167,16 @@ export class LinkMembers {
    * Whether the member has sent no beacon for 10 s, while its host answers and its agent's port
    * stays open. Its pods then probably hang like its agent. Call this at least once a second. The
    * port is not probed in the first seconds, so that a restart of an agent causes no traffic.
+   *
+   * The port must have accepted a probe. If a firewall drops them all, the agent may merely be
+   * stopped, and the member's pods are then better left to serve their clients.
    */
   hangsWithoutBeacons(id: NodeId): boolean {
-    const { beaconAt = NEVER } = this.#recent(id) ?? {};
-    if (beaconAt === NEVER || !this.macOf(id)) return false;
-    const isOverdue = this.#deps.clock.now() - beaconAt >= AGENT_ABSENCE_MS - HANG_PROBES_MS;
-    return isOverdue && this.isHung(id, HANG_PROBES_MS);
+    const peer = this.#recent(id);
+    if (peer === undefined || peer.beaconAt === NEVER || !this.macOf(id)) return false;
+    const isOverdue = this.#deps.clock.now() - peer.beaconAt >= AGENT_ABSENCE_MS - HANG_PROBES_MS;
+    if (!isOverdue || !this.isHung(id, HANG_PROBES_MS)) return false;
+    return peer.hangs.get(HANG_PROBES_MS)?.wasOpen === true;
   }
 
   #recent(id: NodeId): Peer | undefined {

@@ -130,6 +130,36 @@ test('a holder whose agent is killed passes the probe, and keeps its share', asy
   }
 });
 
+test('a node whose agent hangs is left out until the agent continues', async () => {
+  await chooseVictim();
+  const others = cluster.workers.filter((host) => host !== victim).map(({ name }) => name);
+  victim.pauseAgent();
+  try {
+    await client.untilNodes(web, others.join());
+  } finally {
+    victim.resumeAgent();
+  }
+  await client.untilNodes(web, all);
+});
+
+test('a node whose agent is stopped keeps its share although a firewall drops its port', async () => {
+  await chooseVictim();
+  const holder = await cluster.holderOf('10.77.0.230');
+  await victim.stopAgent(60_000);
+  const rules = `ip saddr ${holder.address} tcp dport 7443 counter; tcp dport 7443 drop`;
+  const chain = `chain c { type filter hook input priority 0; ${rules}; }`;
+  await shell(victim, `nft 'table inet closed { ${chain}; }'`);
+  try {
+    const hasTen = async (): Promise<boolean> =>
+      /packets \d\d/.test(await shell(victim, 'nft list table inet closed'));
+    await until(hasTen, { everyMs: 500, what: 'ten probes of the port' });
+    await client.untilNodes(web, all);
+  } finally {
+    await shell(victim, 'nft delete table inet closed');
+    await victim.startAgent();
+  }
+});
+
 test('a restart of kube-proxy costs no connection', async () => {
   await chooseVictim();
   const n1 = lab.host('n1');

@@ -26,6 +26,8 @@ export class SegmentHost {
   hasGrant = true;
   /** Its agent's port stays open without an agent. */
   isHung = false;
+  /** Connections to its agent's port get no answer. */
+  dropsProbes = false;
   /** How long its replies to probes and pings are queued. */
   delayMs: Millis = 0;
   /** The names of its warnings. */
@@ -240,8 +242,11 @@ export class SegmentCluster {
         log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
         isCutOff: () => !host.hasGrant,
         avoidedIds: () => [...(this.#options.avoidedIds ?? [])],
-        refuses: async (address) =>
-          this.hosts.some((it) => it.address === address && it.agent === null && !it.isHung),
+        probePort: async (address) => {
+          const other = this.hosts.find((it) => it.address === address);
+          if (other === undefined || other.dropsProbes) return 'silent';
+          return other.agent === null && !other.isHung ? 'refuses' : 'accepts';
+        },
         table,
         config: { interface: null, interfaces: {} },
         link: pacedLink({

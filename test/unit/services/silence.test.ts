@@ -294,6 +294,24 @@ for (const isHung of [true, false]) {
   });
 }
 
+test('a spread node keeps its share if a firewall hides that its agent is stopped', async () => {
+  const { segment, cluster, first, second } = await begin({ isSpread: true });
+  const lacksShare = (): boolean =>
+    first.responder.spreads.plans.get(vip)?.macs.includes(second.mac) !== true;
+  cluster.kill(Object.assign(second, { dropsProbes: true }));
+  assert.equal(await segment.until(lacksShare, 30_000), Infinity);
+});
+
+test('a hung spread node stays without a share once its queue of connections is full', async () => {
+  const { segment, cluster, first, second } = await begin({ isSpread: true });
+  const hasShare = (): boolean =>
+    first.responder.spreads.plans.get(vip)?.macs.includes(second.mac) === true;
+  cluster.kill(Object.assign(second, { isHung: true }));
+  await segment.run(12_000);
+  second.dropsProbes = true;
+  assert.equal(await segment.until(hasShare, 30_000), Infinity);
+});
+
 test('a hung spread node gets the new connections if all others are shutting down', async () => {
   const avoidedIds: string[] = [];
   const { segment, cluster, first, second } = await begin({ isSpread: true, avoidedIds });
