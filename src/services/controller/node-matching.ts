@@ -78,7 +78,7 @@ export function matchNodes(
  *
  * A Node of another host can match a member too, for example if all Nodes have the same ExternalIP.
  * The member must not move there when its own Node fails. So once the rules have chosen a Node,
- * another Node counts only if it also has the address of the chosen Node's kubelet. If they
+ * another Node counts only if its kubelet has the same address as the chosen Node's. If they
  * have chosen none, the matching Nodes count only if all their kubelets have the same address.
  */
 function candidatesOf(
@@ -92,8 +92,8 @@ function candidatesOf(
     const hosts = new Set(found.map(({ name, kubelet }) => kubelet?.address ?? name));
     return hosts.size === 1 && new Set(found.map(kindOf)).size === 1 ? found : [];
   }
-  const onSameHost = free.filter(({ addresses }) =>
-    addresses.some((address) => address === matched.kubelet?.address),
+  const onSameHost = free.filter(
+    ({ kubelet }) => kubelet !== undefined && kubelet.address === matched.kubelet?.address,
   );
   const alike = onSameHost.filter((node) => kindOf(node) === kindOf(matched));
   return [matched, ...alike.filter((node) => rules.some((matches) => matches(node, member)))];

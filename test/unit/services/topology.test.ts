@@ -160,6 +160,8 @@ test("a member whose Node is not ready does not take another host's Node", () =>
   for (const [own, other] of [
     // All Nodes have the same ExternalIP, which is n1's address.
     [['10.1.0.1', '10.0.0.1'], registered('worker', 'True', '10.1.0.5', '10.0.0.1')],
+    // A worker's ExternalIP is n1's InternalIP.
+    [['10.0.0.1'], registered('worker', 'True', '10.0.0.9', '10.0.0.1')],
     // All Nodes have the same InternalIP, as behind VirtualBox's NAT.
     [['10.0.2.15'], registered('worker', 'True', '10.0.2.15')],
     [['10.0.0.1'], registered('n2', 'True', '10.0.0.1')],
