@@ -185,7 +185,7 @@ node-ambiguous: >-
   Yes, unless `status` also reports [`service-no-holder`](#service-no-holder). Once exactly one of the Nodes is ready, Holdfast uses that one.
 kube-proxy-pod-range: >-
   Only if the verdict is HEALTHY. Otherwise, kube-proxy sends some clients of a `Local` Service to pods on other nodes, and those connections time out.
-  With a routed VIP, or with `--no-avoid-dead-nodes`, the verdict stays HEALTHY, so check yourself whether any clients are in the pod range.
+  With a routed VIP, with Cilium, or with `--no-avoid-dead-nodes`, the verdict stays HEALTHY, so check yourself whether clients in the pod range are served.
 service-pending: >-
   Yes, unless someone is waiting for the new Service. It has never had an address, so no client has lost one. See
   [`EXTERNAL-IP` stays pending](../guides/troubleshooting.md#external-ip-stays-pending).

@@ -114,7 +114,7 @@ export const serviceCodes = {
     meaning:
       "The pod range of kube-proxy includes the clients' network. It is `advice` unless a " +
       '`Local` Service has pods on other nodes than its holder, its VIP is not routed, and its ' +
-      'source ranges admit those clients.',
+      'source ranges admit those clients. With Cilium, it is always `advice`.',
     remedy: anywhere(
       "in kube-proxy's configuration, narrow clusterCIDR to the pods' addresses, or set " +
         'detectLocalMode to InterfaceNamePrefix and detectLocal.interfaceNamePrefix to the ' +

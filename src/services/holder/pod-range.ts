@@ -10,7 +10,8 @@
  * IPVS mode, in which the pod range has no part in choosing an endpoint.
  *
  * A VIP may have no clients on the LAN at all: a routed VIP's can be anywhere, and
- * `loadBalancerSourceRanges` can exclude the LAN. For such VIPs, the finding is only advice.
+ * `loadBalancerSourceRanges` can exclude the LAN. For such VIPs, the finding is only advice. The
+ * same goes for a host with Cilium beside kube-proxy, because Cilium's tunnel applies SNAT itself.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
@@ -25,6 +26,7 @@ import type { Link } from '../../vip/ports.ts';
 import { decodeMap } from '../avoidance/map-codec.ts';
 import type { ProxySettings } from '../avoidance/proxy-settings.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
+import { ciliumInterface } from './proxy-watch.ts';
 
 const REFRESH_MS: Millis = 10_000;
 const MAX_ALARMS = 4;
@@ -107,6 +109,10 @@ export class PodRange {
     const vips = overlapping.flatMap((it) => it.onLan);
     const code = 'kube-proxy-pod-range';
     const cause = `kube-proxy's pod range ${overlap}, so it takes the clients there for pods`;
+    if (this.#deps.places().links.some(({ name }) => name === ciliumInterface)) {
+      const message = `${cause}; a Local Service may fail for them unless Cilium uses a tunnel`;
+      return [{ code, subject, severity: 'advice', message }];
+    }
     const affected = vips.filter((vip) => this.#losesClients(vip)).map((it) => it.address);
     if (affected.length === 0) {
       const message = `${cause}; a Local Service with pods on several nodes would fail for them`;

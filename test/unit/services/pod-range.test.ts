@@ -37,6 +37,7 @@ async function check(
   addresses: string[],
   localMembers: string[] | null,
   sources: readonly (string[] | null)[] = [null],
+  moreLinks: readonly Link[] = [],
 ) {
   // One port for each entry of `sources`, which are its source ranges.
   const routes = sources.map((ranges, port): Route => {
@@ -56,7 +57,7 @@ async function check(
         return { address, pool, localMembers } as Allocation;
       }),
     places: () => ({
-      links,
+      links: [...links, ...moreLinks],
       otherLinks: () => [],
       place: (address) => {
         const name = interfaces[address];
@@ -107,6 +108,11 @@ test("only the VIPs on the range's network are named", async () => {
 test('a routed VIP does not change the verdict, because its clients may be anywhere', async () => {
   for (const vip of ['203.0.113.1', announced])
     assert.match((await check(wide, [vip], both)).text, /^advice .*on eth0/);
+});
+
+test('Cilium beside kube-proxy keeps the verdict, because its tunnel applies SNAT', async () => {
+  const { text } = await check(wide, ['192.168.1.200'], both, [null], [link('cilium_host')]);
+  assert.match(text, /^advice .*unless Cilium uses a tunnel/);
 });
 
 test('source ranges that admit no client in the pod range keep the verdict', async () => {
