@@ -175,17 +175,21 @@ export class Sampler {
    * reply in place of the node that got the SYN. But each node of a spread VIP has a pod of its
    * own, and must answer itself. The prober sees the same, however, if n4 does answer, and its
    * route to the prober leads through the holder. Only then is the holder's own SYN answered.
+   *
+   * A Service's source ranges may exclude the holder, so for such a Service the first SYN counts.
    */
   async #run({ vips }: Group, prober: NodeId, probes: readonly Probe[]): Promise<Result[]> {
-    const { run } = this.#deps;
-    const byHolder = Map.groupBy(await run(prober, probes), ({ outcome, address }) => {
+    const { run, shouldAnswer } = this.#deps;
+    const all = await run(prober, probes);
+    const byVip = Map.groupBy(all, ({ outcome, address }) => {
       const vip = vips.get(address);
-      return outcome === 'relayed' && vip?.spread !== undefined ? vip.holder : null;
+      return outcome === 'relayed' && vip?.spread !== undefined ? vip : null;
     });
-    const batches = [...byHolder].map(async ([holder, results]) => {
-      if (holder === null) return results;
+    const batches = [...byVip].map(async ([vip, results]) => {
+      if (vip === null || vip.holder === null || (await shouldAnswer(vip)) === false)
+        return results;
       const again = results.map(({ prober: _prober, outcome: _outcome, ...probe }) => probe);
-      return (await run(holder, again)).map((result) => ({ ...result, prober }));
+      return (await run(vip.holder, again)).map((result) => ({ ...result, prober }));
     });
     return (await Promise.all(batches)).flat();
   }

@@ -325,6 +325,16 @@ test('a spread node whose replies the holder routes is blamed only while it has 
   assert.deepEqual([model.spreadTo('m2'), model.failures()], [4, []]);
 });
 
+test('source ranges that exclude only the holder cost no spread node its share', async () => {
+  const localMembers = ['m0', 'm1', 'm2', 'm3'];
+  const spread = { nodes: localMembers.map((id) => ({ id, endpoints: 1 })), hasAffinity: false };
+  const model = await Model.settled(4, 1, (vip) => ({ ...vip, localMembers, spread }));
+  const holder = model.state.services.assignments.get(firstVip)?.owner;
+  Object.assign(model, { routesViaHolder: true, hasSourceRanges: true });
+  await model.run(40_000, (probe, prober) => probe.kind === 'syn' && prober === holder);
+  assert.deepEqual(model.failures(), []);
+});
+
 test("the holder's reply for another node is no fault unless the VIP is spread", async () => {
   const model = await Model.settled(3, 1);
   model.withoutRules.add('m2');
