@@ -33,7 +33,10 @@ export const CLAIM_MS: Millis = 60;
 
 export interface ClusterMemberDeps
   extends Omit<NodePorts, 'sink'>,
-    Pick<ServiceVipsDeps, 'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'probePort'>,
+    Pick<
+      ServiceVipsDeps,
+      'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'probePort' | 'probeAgent'
+    >,
     Omit<LocalVipsDeps, 'view' | 'promiseMs' | 'onChange' | 'placeLater' | 'extender'>,
     Pick<ProxyWatchDeps, 'httpGet'>,
     Pick<UntranslatedFlowsDeps, 'endUntranslated'>,

@@ -54,7 +54,31 @@ export async function tcpAnswer(
   target: TcpTarget,
   timeoutMs: Millis,
 ): Promise<'accepts' | 'refuses' | 'silent'> {
-  const outcome = await probeTcp(clock, target, timeoutMs);
+  return answerOf(await probeTcp(clock, target, timeoutMs));
+}
+
+export type ProgramAnswer = 'responds' | 'accepts' | 'refuses' | 'silent';
+
+/**
+ * Like {@link tcpAnswer}, but also finds out whether a program is at work behind an open port. The
+ * kernel completes a handshake for a hung program too. So this half-closes the connection, and the
+ * result is `responds` if the program then closes it or sends anything.
+ */
+export async function programAnswer(
+  clock: Clock,
+  target: TcpTarget,
+  timeoutMs: Millis,
+): Promise<ProgramAnswer> {
+  const halfClose = (socket: Socket): Promise<true> =>
+    new Promise((resolve) => {
+      const responded = (): void => resolve(true);
+      socket.once('data', responded).once('close', responded).end();
+    });
+  const outcome = await probeTcp(clock, target, timeoutMs, halfClose);
+  return outcome.kind === 'connected' && outcome.reply === true ? 'responds' : answerOf(outcome);
+}
+
+function answerOf(outcome: TcpOutcome<unknown>): 'accepts' | 'refuses' | 'silent' {
   if (outcome.kind === 'connected') return 'accepts';
   return outcome.kind === 'error' && outcome.code === 'ECONNREFUSED' ? 'refuses' : 'silent';
 }

@@ -1,7 +1,7 @@
 /** Wires the Raft member to its VIPs, routes, peers and reports. */
 
 import { LATE_REPLY_MS } from '../../base/silence.ts';
-import { tcpAnswer } from '../../base/tcp-probe.ts';
+import { programAnswer, tcpAnswer } from '../../base/tcp-probe.ts';
 import { DuplicateWatch } from '../../clone-check/duplicate-watch.ts';
 import { explainRollback } from '../../clone-check/rollback.ts';
 import { defaultHoldDown } from '../../cluster/membership/preferred-host.ts';
@@ -91,6 +91,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     gatewayRanks: () => c.gateways.ranks(),
     avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
     probePort: (address, port) => tcpAnswer(clock, { address, port }, LATE_REPLY_MS),
+    probeAgent: (address, port) => programAnswer(clock, { address, port }, LATE_REPLY_MS),
     isBalancing: () => c.lb.isReady(),
     rng: c.random,
     options: {

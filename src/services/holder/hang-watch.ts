@@ -5,11 +5,14 @@
  * stopped or crashed, n1's pods still serve their connections, which must be left alone. If the
  * whole host hangs, its clients should be reset. A TCP connection to the agent's port tells the two
  * cases apart: without an agent, n1's kernel refuses the connection, whereas a hung agent's port
- * stays open. A probe without any answer fits both cases: a firewall may drop it, or the hung agent's
- * queue of connections may be full.
+ * stays open.
+ *
+ * A probe without any answer fits both cases: a firewall may drop it, or the hung agent's queue of
+ * connections may be full. A probe to which the agent itself responds counts as a refusal here,
+ * because it too shows that the host does not hang.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import type { Answer } from '../avoidance/host-probe.ts';
+import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 
 const PROBE_EVERY_MS: Millis = 2_000;
 
@@ -25,12 +28,12 @@ interface Series {
 
 export class HangWatch {
   readonly #clock: Clock;
-  readonly #probe: () => Promise<Answer>;
+  readonly #probe: () => Promise<ProgramAnswer>;
   #probedAt = Number.NEGATIVE_INFINITY;
   /** The current series. Null after a refusal, and after a pause in the probing. */
   #unrefused: Series | null = null;
 
-  constructor(clock: Clock, probe: () => Promise<Answer>) {
+  constructor(clock: Clock, probe: () => Promise<ProgramAnswer>) {
     this.#clock = clock;
     this.#probe = probe;
   }
@@ -53,7 +56,8 @@ export class HangWatch {
       void this.#probe().then((answer) => {
         const from = this.#unrefused?.from ?? now;
         const wasOpen = this.wasOpen || answer === 'accepts';
-        this.#unrefused = answer === 'refuses' ? null : { from, to: now, wasOpen };
+        const isAtWork = answer === 'refuses' || answer === 'responds';
+        this.#unrefused = isAtWork ? null : { from, to: now, wasOpen };
       });
     }
     return this.#unrefused !== null && this.#unrefused.to - this.#unrefused.from >= forMs;

@@ -15,6 +15,7 @@ import type { Clock, Millis } from '../../base/clock.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { AGENT_ABSENCE_MS, LATE_REPLY_MS } from '../../base/silence.ts';
+import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -29,7 +30,6 @@ import type {
   Urgency,
 } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
-import type { Answer } from '../avoidance/host-probe.ts';
 import { HangWatch } from './hang-watch.ts';
 import { NEVER, Peer, SILENT_MS } from './peer.ts';
 import { PingSources } from './ping-sources.ts';
@@ -60,6 +60,8 @@ const FIRST_CONTACTS = 3;
 /** How long the port of an agent without beacons is probed before its host is taken to hang. */
 const HANG_PROBES_MS: Millis = 4_000;
 
+type PortProbe = (address: string, port: number) => Promise<ProgramAnswer>;
+
 export interface LinkMembersDeps {
   readonly clock: Clock;
   readonly log: Logger;
@@ -70,8 +72,10 @@ export interface LinkMembersDeps {
    * Whether this host has lost contact with the other agents, and so may itself be disconnected.
    */
   readonly isCutOff?: () => boolean;
-  /** Tries a TCP connection to this port. */
-  readonly probePort?: (address: string, port: number) => Promise<Answer>;
+  /** Tries a TCP handshake with an agent's port. */
+  readonly probePort?: PortProbe;
+  /** Like `probePort`, but also waits for the agent to respond, which can take a second longer. */
+  readonly probeAgent?: PortProbe;
   /** Resolves a member's DNS name from the cache. */
   readonly ipOf?: (host: string) => string | null;
 }
@@ -151,16 +155,7 @@ export class LinkMembers {
    * not heard, and then at least once a second; see hang-watch.ts.
    */
   isHung(id: NodeId, forMs: Millis): boolean {
-    const { clock, probePort } = this.#deps;
-    const peer = this.#recent(id);
-    if (peer === undefined || probePort === undefined || this.#ipOf(peer) === '') return false;
-    const watch =
-      peer.hangs.get(forMs) ??
-      new HangWatch(clock, () =>
-        probePort(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
-      );
-    peer.hangs.set(forMs, watch);
-    return watch.hasLasted(forMs);
+    return this.#hangWatch(id, forMs, this.#deps.probePort)?.hasLasted(forMs) === true;
   }
 
   /**
@@ -168,15 +163,30 @@ export class LinkMembers {
    * stays open. Its pods then probably hang like its agent. Call this at least once a second. The
    * port is not probed in the first seconds, so that a restart of an agent causes no traffic.
    *
-   * The port must have accepted a probe. If a firewall drops them all, the agent may merely be
-   * stopped, and the member's pods are then better left to serve their clients.
+   * The port must have accepted a probe, and the agent must not have responded. If a firewall drops
+   * the probes, the agent may merely be stopped. If the agent responds, only its beacons are
+   * missing, for example because a switch drops them.
    */
   hangsWithoutBeacons(id: NodeId): boolean {
+    const { clock, probeAgent } = this.#deps;
+    const { beaconAt = NEVER } = this.#recent(id) ?? {};
+    if (beaconAt === NEVER || !this.macOf(id)) return false;
+    if (clock.now() - beaconAt < AGENT_ABSENCE_MS - HANG_PROBES_MS) return false;
+    const watch = this.#hangWatch(id, HANG_PROBES_MS, probeAgent);
+    return watch?.hasLasted(HANG_PROBES_MS) === true && watch.wasOpen;
+  }
+
+  /** The member's watch for this waiting time, created if need be. */
+  #hangWatch(id: NodeId, forMs: Millis, probe: PortProbe | undefined): HangWatch | undefined {
     const peer = this.#recent(id);
-    if (peer === undefined || peer.beaconAt === NEVER || !this.macOf(id)) return false;
-    const isOverdue = this.#deps.clock.now() - peer.beaconAt >= AGENT_ABSENCE_MS - HANG_PROBES_MS;
-    if (!isOverdue || !this.isHung(id, HANG_PROBES_MS)) return false;
-    return peer.hangs.get(HANG_PROBES_MS)?.wasOpen === true;
+    if (peer === undefined || probe === undefined || this.#ipOf(peer) === '') return undefined;
+    const watch =
+      peer.hangs.get(forMs) ??
+      new HangWatch(this.#deps.clock, () =>
+        probe(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
+      );
+    peer.hangs.set(forMs, watch);
+    return watch;
   }
 
   #recent(id: NodeId): Peer | undefined {

@@ -51,7 +51,7 @@ export interface ServiceVipsDeps
   extends Omit<GrantedVipsDeps, 'responder' | 'handover' | 'membersOn' | 'isTakingOver'>,
     Pick<AdoptionDeps, 'openClaimSource'>,
     Pick<SpreaderDeps, 'avoidedIds'>,
-    Pick<LinkMembersDeps, 'ipOf' | 'isCutOff' | 'probePort'> {
+    Pick<LinkMembersDeps, 'ipOf' | 'isCutOff' | 'probePort' | 'probeAgent'> {
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
   /** Loads and removes responders. If absent, this host refuses all Service VIPs. */
   readonly responders?: ResponderHost;

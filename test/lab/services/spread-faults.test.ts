@@ -160,6 +160,16 @@ test('a node whose agent is stopped keeps its share although a firewall drops it
   }
 });
 
+test('a running agent responds to the probe that tells it from a hung one', async () => {
+  await chooseVictim();
+  const code = `import { systemClock } from '${import.meta.resolve('../../../src/base/clock.ts')}';
+    import { programAnswer } from '${import.meta.resolve('../../../src/base/tcp-probe.ts')}';
+    const target = { address: '${victim.address}', port: 7443 };
+    console.log(await programAnswer(systemClock(), target, ${patienceMs}));`;
+  const command = `${process.execPath} --input-type=module -e "${code}"`;
+  assert.equal((await shell(await cluster.holderOf('10.77.0.230'), command)).trim(), 'responds');
+});
+
 test('a restart of kube-proxy costs no connection', async () => {
   await chooseVictim();
   const n1 = lab.host('n1');

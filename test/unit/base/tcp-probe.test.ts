@@ -4,7 +4,12 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { test } from 'node:test';
 import { type Clock, systemClock } from '../../../src/base/clock.ts';
-import { kernelAnswers, probeTcp, type TcpTarget } from '../../../src/base/tcp-probe.ts';
+import {
+  kernelAnswers,
+  probeTcp,
+  programAnswer,
+  type TcpTarget,
+} from '../../../src/base/tcp-probe.ts';
 
 const LONG_MS = 60_000;
 
@@ -41,4 +46,18 @@ test('an exchange that gets no answer has no reply', async (t) => {
   t.after(() => server.close());
   const outcome = await probeTcp(systemClock(), target, 1, (socket) => once(socket, 'data'));
   assert.deepEqual(outcome, { kind: 'connected', reply: null });
+});
+
+test('a program that closes a half-closed connection responds', async (t) => {
+  const { server, target } = await listening();
+  t.after(() => server.close());
+  assert.equal(await programAnswer(systemClock(), target, LONG_MS), 'responds');
+});
+
+test('a program that leaves a half-closed connection open only accepts', async (t) => {
+  const server = createServer({ allowHalfOpen: true }, (socket) => t.after(() => socket.destroy()));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close());
+  const target = { address: '127.0.0.1', port: (server.address() as AddressInfo).port };
+  assert.equal(await programAnswer(systemClock(), target, 1), 'accepts');
 });

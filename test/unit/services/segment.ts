@@ -2,6 +2,7 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { type Millis, sleep } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
+import type { ProgramAnswer } from '../../../src/base/tcp-probe.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { revocationTime } from '../../../src/cluster/state/former-owners.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
@@ -243,10 +244,10 @@ export class SegmentCluster {
         isCutOff: () => !host.hasGrant,
         avoidedIds: () => [...(this.#options.avoidedIds ?? [])],
         probePort: async (address) => {
-          const other = this.hosts.find((it) => it.address === address);
-          if (other === undefined || other.dropsProbes) return 'silent';
-          return other.agent === null && !other.isHung ? 'refuses' : 'accepts';
+          const answer = agentAnswer(this.hosts, address);
+          return answer === 'responds' ? 'accepts' : answer;
         },
+        probeAgent: async (address) => agentAnswer(this.hosts, address),
         table,
         config: { interface: null, interfaces: {} },
         link: pacedLink({
@@ -342,4 +343,11 @@ export class SegmentCluster {
       );
     }
   }
+}
+
+function agentAnswer(hosts: readonly SegmentHost[], address: string): ProgramAnswer {
+  const host = hosts.find((it) => it.address === address);
+  if (host === undefined || host.dropsProbes) return 'silent';
+  if (host.agent !== null) return 'responds';
+  return host.isHung ? 'accepts' : 'refuses';
 }

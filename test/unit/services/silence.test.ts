@@ -302,6 +302,14 @@ test('a spread node keeps its share if a firewall hides that its agent is stoppe
   assert.equal(await segment.until(lacksShare, 30_000), Infinity);
 });
 
+test('the spread nodes keep their shares if a switch begins to drop their beacons', async () => {
+  const { segment, cluster, first } = await begin({ isSpread: true });
+  const lacksAny = (): boolean =>
+    first.responder.spreads.plans.get(vip)?.macs.length !== cluster.hosts.length;
+  segment.passesBeacons = false;
+  assert.equal(await segment.until(lacksAny, 30_000), Infinity);
+});
+
 test('a hung spread node stays without a share once its queue of connections is full', async () => {
   const { segment, cluster, first, second } = await begin({ isSpread: true });
   const hasShare = (): boolean =>
