@@ -107,8 +107,12 @@ async function readOnce(context: Context, options: StatusOptions): Promise<Answe
     return { document, agentRuns: true };
   } catch (error) {
     const isBare = error instanceof OperatingError && error.facts.isBare === true;
-    if (linearizable || isBare || !agentAway.has(errorCode(error))) throw error;
-    const { readStatusOffline } = await import('../offline.ts');
+    const isStopping = errorCode(error) === 'node-stopped';
+    if (linearizable || isBare || !(isStopping || agentAway.has(errorCode(error)))) throw error;
+    const { readStatusOffline, whyAside } = await import('../offline.ts');
+    // An agent that cannot take part in the cluster stops soon after each start. Its reason is on
+    // the disk, and tells the operator more than the advice to try again.
+    if (isStopping && whyAside(pathsOf(options)) === null) throw error;
     const agentRuns = errorCode(error) !== 'agent-down';
     const isPod = context.environment.watchdogFile !== undefined;
     const document = await readStatusOffline(pathsOf(options), context.clock, agentRuns, isPod);

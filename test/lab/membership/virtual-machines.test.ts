@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { lasting } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
@@ -59,9 +60,13 @@ test('a follower restored from a snapshot shows the cause and how to rejoin', as
   const start = (): Promise<unknown> => host.startAgent().catch(() => undefined);
   await start();
   await host.agent.ended;
-  const [, during] = await Promise.all([start(), host.cli(['status'])]);
+  // Some of these commands reach the agent while it starts, and some while it stops.
+  const statusAfter = (ms: number): ReturnType<Host['cli']> =>
+    lasting(ms).then(() => host.cli(['status']));
+  const [, ...during] = await Promise.all([start(), ...[0, 100, 200, 300, 400].map(statusAfter)]);
   await host.agent.ended;
-  for (const { stdout } of [during, await host.cli(['status'])]) {
+  for (const { stdout, stderr } of [...during, await host.cli(['status'])]) {
+    assert.equal(stderr, '');
     assert.match(stdout, /^UNKNOWN.*\n\n! the Raft log of n\d lacks entries.* `--replace n\d`/);
     assert.doesNotMatch(stdout, /force-new-cluster|systemctl start/);
   }
