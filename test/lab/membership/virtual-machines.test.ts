@@ -8,7 +8,7 @@ import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { untilHealthy } from '../harness/service.ts';
+import { untilHealthy, untilStatus } from '../harness/service.ts';
 
 let lab: Lab;
 let cluster: Cluster;
@@ -73,6 +73,10 @@ test('a follower restored from a snapshot shows the cause and how to rejoin', as
   assert.match((await host.cli(['doctor'])).stdout, /lacks entries that it has acknowledged/);
 
   await host.must(['reset', '--yes']);
+  // The leader refuses to replace a member that it has heard a moment ago.
+  await untilStatus(leader, `${host.name} to be unreachable`, ({ members }) =>
+    members.some(({ name, reachable }) => name === host.name && reachable === false),
+  );
   await cluster.join(host, leader, ['--replace', host.name]);
   await cluster.settled();
   assert.doesNotMatch(await host.must(['status']), /lacks entries/);

@@ -83,10 +83,10 @@ test('health check ports that move to another address are no fault', async () =>
   await shell(n2, `ip addr add ${address}/32 dev lo`);
   const addresses = [address, n2.address6].map((it) => ({ type: 'InternalIP', address: it }));
   await cluster.api.call('PATCH', `${nodePath}/status`, { status: { addresses } });
-  // Before Kubernetes 1.31, nftables mode is switched off, but this flag has the same effect.
-  await restartProxy([
-    kubernetesMinor < 31 ? `--nodeport-addresses=${address}/32` : '--proxy-mode=nftables',
-  ]);
+  // Before Kubernetes 1.31, nftables mode is switched off, but this flag has the same effect. It
+  // must name both families. Otherwise the IPv6 half of kube-proxy races for each port on 0.0.0.0.
+  const onlyNodeAddresses = `--nodeport-addresses=${address}/32,${n2.address6}/128`;
+  await restartProxy([kubernetesMinor < 31 ? onlyNodeAddresses : '--proxy-mode=nftables']);
   const healthCheckNodePort = 30_100;
   await cluster.expose('late', [2], { spec: { ...local, healthCheckNodePort } });
   try {
