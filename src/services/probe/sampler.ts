@@ -82,6 +82,8 @@ interface History {
   /** The consecutive tries in which no member answered. */
   readonly misses: number;
   readonly retryAt: Millis;
+  /** The members that have passed a probe for the VIP since `assignedAt`. */
+  readonly passedIds: Set<NodeId>;
 }
 
 interface Round {
@@ -167,8 +169,7 @@ export class Sampler {
   }
 
   /**
-   * Runs probes on a member. A `relayed` SYN for a spread VIP is sent again by the VIP's holder,
-   * and the outcome of that second SYN counts.
+   * Runs probes on a member. A `relayed` SYN for a spread VIP is sent again by the VIP's holder.
    *
    * Suppose that n4 has lost kube-proxy's rules. It routes the SYN on to the holder, which answers.
    * For other VIPs that proves nothing, because some service proxies do let the node with the pod
@@ -176,20 +177,26 @@ export class Sampler {
    * own, and must answer itself. The prober sees the same, however, if n4 does answer, and its
    * route to the prober leads through the holder. Only then is the holder's own SYN answered.
    *
-   * A Service's source ranges may exclude the holder, so for such a Service the first SYN counts.
+   * The holder's SYN may also get no answer because source ranges or a NetworkPolicy exclude the
+   * holder. So that silence counts only if n4 has passed a probe for the VIP since the VIP last
+   * moved, or if n4 is already known to fail for some VIP.
    */
   async #run({ vips }: Group, prober: NodeId, probes: readonly Probe[]): Promise<Result[]> {
-    const { run, shouldAnswer } = this.#deps;
-    const all = await run(prober, probes);
-    const byVip = Map.groupBy(all, ({ outcome, address }) => {
+    const { run } = this.#deps;
+    const byHolder = Map.groupBy(await run(prober, probes), ({ outcome, address }) => {
       const vip = vips.get(address);
-      return outcome === 'relayed' && vip?.spread !== undefined ? vip : null;
+      return outcome === 'relayed' && vip?.spread !== undefined ? vip.holder : null;
     });
-    const batches = [...byVip].map(async ([vip, results]) => {
-      if (vip === null || vip.holder === null || (await shouldAnswer(vip)) === false)
-        return results;
+    const batches = [...byHolder].map(async ([holder, results]): Promise<Result[]> => {
+      if (holder === null) return results;
       const again = results.map(({ prober: _prober, outcome: _outcome, ...probe }) => probe);
-      return (await run(vip.holder, again)).map((result) => ({ ...result, prober }));
+      return (await run(holder, again)).map((result) => {
+        const { address, target } = result;
+        const hasPassed = this.#passedIds(address, vips.get(address)?.assignedAt).has(target);
+        const failsOthers = this.#failures.addressesOf(target).length > 0;
+        const counts = passes(result) || hasPassed || failsOthers;
+        return { ...result, prober, outcome: counts ? result.outcome : 'relayed' };
+      });
     });
     return (await Promise.all(batches)).flat();
   }
@@ -317,12 +324,18 @@ export class Sampler {
       answering.add(target);
       this.#failures.synPassed(target, address);
       this.#silent.delete(address);
-      this.#history.set(address, {
-        assignedAt: group.vips.get(address)?.assignedAt ?? 0,
-        misses: 0,
-        retryAt: 0,
-      });
+      const assignedAt = group.vips.get(address)?.assignedAt ?? 0;
+      const passedIds = this.#passedIds(address, assignedAt).add(target);
+      this.#history.set(address, { assignedAt, misses: 0, retryAt: 0, passedIds });
     }
+  }
+
+  /** The VIP's `passedIds`, or an empty set if the VIP has been reassigned since its last probe. */
+  #passedIds(address: string, assignedAt: Index | undefined): Set<NodeId> {
+    const history = this.#history.get(address);
+    return history !== undefined && history.assignedAt === assignedAt
+      ? history.passedIds
+      : new Set();
   }
 
   #stillHolds(id: NodeId, address: string): boolean {
@@ -432,7 +445,8 @@ export class Sampler {
     const { address, assignedAt } = vip;
     const misses = (this.#history.get(address)?.misses ?? 0) + 1;
     const retryAt = clock.now() + Math.min(MAX_RETRY_MS, (misses - 1) * 500);
-    this.#history.set(address, { assignedAt, misses, retryAt });
+    const passedIds = this.#passedIds(address, assignedAt);
+    this.#history.set(address, { assignedAt, misses, retryAt, passedIds });
     if (misses < MISSES_TO_REPORT) return;
     // Normally a VIP is reported as silent only if a probe was sent and went unanswered. The
     // exception is a cluster in which no member is a Kubernetes Node, and none has ever had a

@@ -325,15 +325,30 @@ test('a spread node whose replies the holder routes is blamed only while it has 
   assert.deepEqual([model.spreadTo('m2'), model.failures()], [4, []]);
 });
 
-test('source ranges that exclude only the holder cost no spread node its share', async () => {
-  const localMembers = ['m0', 'm1', 'm2', 'm3'];
+for (const nodes of [2, 4]) {
+  const localMembers = ['m0', 'm1', 'm2', 'm3'].slice(0, nodes);
   const spread = { nodes: localMembers.map((id) => ({ id, endpoints: 1 })), hasAffinity: false };
-  const model = await Model.settled(4, 1, (vip) => ({ ...vip, localMembers, spread }));
-  const holder = model.state.services.assignments.get(firstVip)?.owner;
-  Object.assign(model, { routesViaHolder: true, hasSourceRanges: true });
-  await model.run(40_000, (probe, prober) => probe.kind === 'syn' && prober === holder);
-  assert.deepEqual(model.failures(), []);
-});
+  const spreadModel = (): Model => new Model(4, 1, (vip) => ({ ...vip, localMembers, spread }));
+  const holderIn = ({ state }: Model): string | undefined =>
+    state.services.assignments.get(firstVip)?.owner;
+
+  test(`a policy against a holder that routes the replies blames none of ${nodes} nodes`, async () => {
+    const model = spreadModel();
+    model.routesViaHolder = true;
+    await model.run(40_000, (probe, prober) => probe.kind === 'syn' && prober === holderIn(model));
+    assert.deepEqual(model.failures(), []);
+  });
+
+  test(`one of ${nodes} spread nodes is blamed for lost rules despite source ranges`, async () => {
+    const model = spreadModel();
+    model.hasSourceRanges = true;
+    await model.clock.advance(5_000);
+    const victim = localMembers.find((id) => id !== holderIn(model)) ?? '';
+    model.withoutRules.add(victim);
+    await model.clock.advance(10_000);
+    assert.equal(model.spreadTo(victim), 0);
+  });
+}
 
 test("the holder's reply for another node is no fault unless the VIP is spread", async () => {
   const model = await Model.settled(3, 1);
