@@ -160,6 +160,10 @@ export const withThreeVoters: Steps = {
     await Promise.all(nodes.map((node) => node.powerOn()));
     await release.untilReaches(vip, everyPod);
     const took = secondsSince(startedAt);
+    // Until the pods had their new addresses, kube-proxy sent the client to their old ones. Those
+    // conntrack entries last for two minutes, and would fail a later client on the same port.
+    const forget = 'conntrack -D -p tcp --state SYN_SENT 2>&1 | grep "have been deleted"';
+    await Promise.all(nodes.map(({ system }) => system.sh(forget)));
     const after = await release.untilMembers(`${threeVoters} n4=speaker`);
     assert.equal(after.cluster.id, before.cluster.id);
     return `${took} from power-on until the client has reached every pod`;
