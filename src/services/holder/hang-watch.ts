@@ -56,8 +56,8 @@ export class HangWatch {
       void this.#probe().then((answer) => {
         const from = this.#unrefused?.from ?? now;
         const wasOpen = this.wasOpen || answer === 'accepts';
-        const isAtWork = answer === 'refuses' || answer === 'responds';
-        this.#unrefused = isAtWork ? null : { from, to: now, wasOpen };
+        const rulesOutHang = answer === 'refuses' || answer === 'responds';
+        this.#unrefused = rulesOutHang ? null : { from, to: now, wasOpen };
       });
     }
     return this.#unrefused !== null && this.#unrefused.to - this.#unrefused.from >= forMs;
