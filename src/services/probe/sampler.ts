@@ -57,6 +57,8 @@ const ARP_PER_ROUND = 2;
  * searches this many VIPs for one.
  */
 const SEARCH_WINDOW = 64;
+/** How many nodes a holder probes to show that a spread Service admits it; see `#run`. */
+const CONTROL_NODES = 3;
 const MAX_RETRY_MS: Millis = 8_000;
 const MISSES_TO_REPORT = 3;
 const PROBER_PENALTY_MS: Millis = 30_000;
@@ -82,8 +84,6 @@ interface History {
   /** The consecutive tries in which no member answered. */
   readonly misses: number;
   readonly retryAt: Millis;
-  /** The members that have passed a probe for the VIP since `assignedAt`. */
-  readonly passedIds: Set<NodeId>;
 }
 
 interface Round {
@@ -178,25 +178,22 @@ export class Sampler {
    * route to the prober leads through the holder. Only then is the holder's own SYN answered.
    *
    * The holder's SYN may also get no answer because source ranges or a NetworkPolicy exclude the
-   * holder. So that silence counts only if n4 has passed a probe for the VIP since the VIP last
-   * moved, or if n4 is already known to fail for some VIP.
+   * holder. So the holder tries other nodes too, and its results count only if any node answers.
    */
   async #run({ vips }: Group, prober: NodeId, probes: readonly Probe[]): Promise<Result[]> {
     const { run } = this.#deps;
-    const byHolder = Map.groupBy(await run(prober, probes), ({ outcome, address }) => {
+    const byVip = Map.groupBy(await run(prober, probes), ({ outcome, address }) => {
       const vip = vips.get(address);
-      return outcome === 'relayed' && vip?.spread !== undefined ? vip.holder : null;
+      return outcome === 'relayed' && vip?.spread !== undefined ? vip : null;
     });
-    const batches = [...byHolder].map(async ([holder, results]): Promise<Result[]> => {
-      if (holder === null) return results;
+    const batches = [...byVip].map(async ([vip, results]) => {
+      if (vip === null || vip.holder === null) return results;
       const again = results.map(({ prober: _prober, outcome: _outcome, ...probe }) => probe);
-      return (await run(holder, again)).map((result) => {
-        const { address, target } = result;
-        const hasPassed = this.#passedIds(address, vips.get(address)?.assignedAt).has(target);
-        const failsOthers = this.#failures.addressesOf(target).length > 0;
-        const counts = passes(result) || hasPassed || failsOthers;
-        return { ...result, prober, outcome: counts ? result.outcome : 'relayed' };
-      });
+      const others = (vip.spread?.nodes ?? []).filter(({ id }) => id !== vip.holder);
+      const controls = others.slice(0, CONTROL_NODES).map(({ id }) => probeOf('syn', vip, id));
+      const own = await run(vip.holder, [...again, ...controls]);
+      if (!own.some(passes)) return results;
+      return own.slice(0, again.length).map((result) => ({ ...result, prober }));
     });
     return (await Promise.all(batches)).flat();
   }
@@ -324,18 +321,12 @@ export class Sampler {
       answering.add(target);
       this.#failures.synPassed(target, address);
       this.#silent.delete(address);
-      const assignedAt = group.vips.get(address)?.assignedAt ?? 0;
-      const passedIds = this.#passedIds(address, assignedAt).add(target);
-      this.#history.set(address, { assignedAt, misses: 0, retryAt: 0, passedIds });
+      this.#history.set(address, {
+        assignedAt: group.vips.get(address)?.assignedAt ?? 0,
+        misses: 0,
+        retryAt: 0,
+      });
     }
-  }
-
-  /** The VIP's `passedIds`, or an empty set if the VIP has been reassigned since its last probe. */
-  #passedIds(address: string, assignedAt: Index | undefined): Set<NodeId> {
-    const history = this.#history.get(address);
-    return history !== undefined && history.assignedAt === assignedAt
-      ? history.passedIds
-      : new Set();
   }
 
   #stillHolds(id: NodeId, address: string): boolean {
@@ -445,8 +436,7 @@ export class Sampler {
     const { address, assignedAt } = vip;
     const misses = (this.#history.get(address)?.misses ?? 0) + 1;
     const retryAt = clock.now() + Math.min(MAX_RETRY_MS, (misses - 1) * 500);
-    const passedIds = this.#passedIds(address, assignedAt);
-    this.#history.set(address, { assignedAt, misses, retryAt, passedIds });
+    this.#history.set(address, { assignedAt, misses, retryAt });
     if (misses < MISSES_TO_REPORT) return;
     // Normally a VIP is reported as silent only if a probe was sent and went unanswered. The
     // exception is a cluster in which no member is a Kubernetes Node, and none has ever had a

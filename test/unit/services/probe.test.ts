@@ -339,16 +339,24 @@ for (const nodes of [2, 4]) {
     assert.deepEqual(model.failures(), []);
   });
 
-  test(`one of ${nodes} spread nodes is blamed for lost rules despite source ranges`, async () => {
+  test(`such a policy blames none of ${nodes} nodes if it is added later`, async () => {
     const model = spreadModel();
-    model.hasSourceRanges = true;
-    await model.clock.advance(5_000);
-    const victim = localMembers.find((id) => id !== holderIn(model)) ?? '';
-    model.withoutRules.add(victim);
+    model.routesViaHolder = true;
     await model.clock.advance(10_000);
-    assert.equal(model.spreadTo(victim), 0);
+    await model.run(40_000, (probe, prober) => probe.kind === 'syn' && prober === holderIn(model));
+    assert.deepEqual(model.failures(), []);
   });
 }
+
+test('a spread node is blamed for lost rules despite source ranges', async () => {
+  const localMembers = ['m0', 'm1', 'm2', 'm3'];
+  const spread = { nodes: localMembers.map((id) => ({ id, endpoints: 1 })), hasAffinity: false };
+  const model = await Model.settled(4, 1, (vip) => ({ ...vip, localMembers, spread }));
+  model.hasSourceRanges = true;
+  model.withoutRules.add('m2');
+  await model.clock.advance(10_000);
+  assert.equal(model.spreadTo('m2'), 0);
+});
 
 test("the holder's reply for another node is no fault unless the VIP is spread", async () => {
   const model = await Model.settled(3, 1);
