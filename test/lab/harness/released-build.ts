@@ -25,6 +25,7 @@ export const releases = [
   { commit: '099d49ec', version: '0.10.0', format: 11 },
   { commit: 'dbfc1053', version: '0.11.0', format: 12 },
   { commit: '6ae644d8', version: '0.12.0', format: 12 },
+  { commit: '7b7242b8', version: '0.13.0', format: 12 },
 ] as const satisfies readonly Release[];
 
 const cache = join(root, '.cache/released');
