@@ -27,7 +27,14 @@ export class Lane implements AsyncDisposable {
   /** A scenario that cannot be played has an `error`. */
   async play(scenario: Scenario): Promise<Result> {
     const result = await this.#play(scenario).catch((error: unknown): Result => {
-      const nothing = { findings: [], seconds: 0, cpuSeconds: 0, timeline: '', logs: {} };
+      const nothing = {
+        findings: [],
+        excused: {},
+        seconds: 0,
+        cpuSeconds: 0,
+        timeline: '',
+        logs: {},
+      };
       return { ...nothing, error: String(error) };
     });
     if (result.error !== null) await this[Symbol.asyncDispose]();

@@ -15,6 +15,7 @@ import { join } from 'node:path';
 import { root } from '../../../packaging/bundle.ts';
 import { requireRoot } from '../harness/lab.ts';
 import { type Release, releases } from '../harness/released-build.ts';
+import { describeExcuses } from './exceptions/all.ts';
 import { generate } from './generate.ts';
 import { Lane, outputDirectory } from './lane.ts';
 import type { Result } from './play.ts';
@@ -72,7 +73,7 @@ function chosenScenarios(): readonly Scenario[] {
 /** Of the product and of the checks, so that a change to either starts over. */
 function buildDigest(): string {
   const hash = createHash('sha256');
-  const files = globSync(['dist/**/*.js', 'test/lab/scenarios/*.ts'], { cwd: root });
+  const files = globSync(['dist/**/*.js', 'test/lab/scenarios/**/*.ts'], { cwd: root });
   for (const file of files.sort()) hash.update(readFileSync(join(root, file)));
   return hash.digest('hex').slice(0, 12);
 }
@@ -127,9 +128,9 @@ function save(name: string, scenario: Scenario, { timeline, error, logs }: Resul
 
 async function playSeed(lane: Lane, scenario: Scenario): Promise<void> {
   const result = await lane.play(scenario);
-  const { findings, error, seconds, cpuSeconds } = result;
+  const { findings, excused, error, seconds, cpuSeconds } = result;
   const report = save(SCENARIO ? 'replay' : `${scenario.seed}`, scenario, result);
-  keep({ scenario, findings, error, seconds, cpuSeconds });
+  keep({ scenario, findings, excused, error, seconds, cpuSeconds });
   const [problem] = problemsOf(result);
   const cost = `${seconds.toFixed(0)} s, ${cpuSeconds.toFixed(0)} s of CPU`;
   console.log(`seed ${scenario.seed} (${cost}): ${problem ?? 'ok'}`);
@@ -151,6 +152,7 @@ async function shrinkSeed(lane: Lane, record: SeedRecord): Promise<void> {
 }
 
 function summarize(all: readonly SeedRecord[]): void {
+  console.log(`\n${describeExcuses(all.map(({ excused }) => excused))}\n`);
   const failed = all.filter((record) => problemsOf(record).length > 0);
   for (const record of failed) {
     const { seed, network } = record.scenario;

@@ -7,7 +7,8 @@ import { lasting, monotonicMs } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab } from '../harness/lab.ts';
 import { treeCpuSeconds } from '../harness/processes.ts';
-import { hasNoCandidate } from './exceptions.ts';
+import { countExcuses, type Excused } from './exceptions/all.ts';
+import { hasNoCandidate } from './exceptions/context.ts';
 import {
   alarmOf,
   currentState,
@@ -25,7 +26,14 @@ import type { Kubernetes } from './kubernetes.ts';
 import { undecidedOutages } from './outage-rule.ts';
 import { recordCalls } from './partner.ts';
 import { SETTLED_MS } from './reply-rule.ts';
-import { allServed, findings, unexcused, unrecovered, type Violation } from './rules.ts';
+import {
+  allServed,
+  findings,
+  unexcused,
+  unrecovered,
+  type Violation,
+  violationsIn,
+} from './rules.ts';
 import {
   clientsOf,
   type Fault,
@@ -60,6 +68,7 @@ export interface Job {
 
 export interface Result {
   readonly findings: readonly Violation[];
+  readonly excused: Readonly<Excused>;
   /** Why the scenario could not be played to its end. */
   readonly error: string | null;
   readonly seconds: number;
@@ -83,16 +92,19 @@ export async function play(kubernetes: Kubernetes, job: Job): Promise<Result> {
   });
   const history = emptyHistory({ ...configuration, network, drained: [], deadPods: [] });
   if (upgrades) history.judgedFrom = Infinity;
+  const excused: Excused = {};
   let error: string | null = null;
   try {
-    await new Player(await Site.on(lab, kubernetes, job.scenario), history, job).run();
+    await new Player(await Site.on(lab, kubernetes, job.scenario), history, job, excused).run();
   } catch (cause) {
     if (!(cause instanceof RuleBroken)) error = String(cause);
   }
+  countExcuses(excused, violationsIn(history), history);
   const found = firstOfEachKind(findings(history));
   const hasFailed = error !== null || found.length > 0;
   return {
     findings: found,
+    excused,
     error,
     seconds: (monotonicMs() - startedAt) / 1_000,
     cpuSeconds: treeCpuSeconds(process.pid) - cpuBefore,
@@ -121,6 +133,7 @@ class Player {
   readonly #site: Site;
   readonly #history: History;
   readonly #scenario: Scenario;
+  readonly #excused: Excused;
   readonly #traffic: Traffic;
   /** By when they send: at the end of a fault, or after the recovery from it. */
   readonly #idle: Readonly<Record<'during' | 'after', IdleConnections>>;
@@ -132,10 +145,11 @@ class Player {
   #checkedAt = 0;
   #flushedAt = 0;
 
-  constructor(site: Site, history: History, { scenario, program }: Job) {
+  constructor(site: Site, history: History, { scenario, program }: Job, excused: Excused) {
     this.#site = site;
     this.#history = history;
     this.#scenario = scenario;
+    this.#excused = excused;
     const options: TrafficOptions = {
       clients: clientsOf(scenario.configuration),
       namespaceOf: (place) => site.namespaceOf(place),
@@ -226,6 +240,15 @@ class Player {
     }
   }
 
+  /**
+   * Waits until exceptions excuse all that is still wrong. The history then shows no violation,
+   * because the wait has ended before its time limit, so the exceptions are counted here.
+   */
+  async #untilExcused(stillWrong: () => readonly Violation[]): Promise<void> {
+    await this.#until(() => unexcused(this.#history, stillWrong()).length === 0);
+    countExcuses(this.#excused, stillWrong(), this.#history);
+  }
+
   /** Null if it concerns a host that a fault is affecting. */
   #begin(step: Step, { hosts }: Action): Period | null {
     const { now, periods } = this.#history;
@@ -291,7 +314,7 @@ class Player {
     const history = this.#history;
     const heals = this.#heals.splice(0);
     if (heals.length === 0) return;
-    await this.#until(() => unexcused(history, undecidedOutages(history)).length === 0);
+    await this.#untilExcused(() => undecidedOutages(history));
     await this.#wake(this.#idle.during);
     for (const heal of heals) await heal();
     // Busy connections are deep in TCP's backoff. The ingress keeps its own, for rule 9.
@@ -316,7 +339,7 @@ class Player {
     const state = currentState(history);
     // Such a Service stays down, so the wait for recovery would end before rule 1 applies.
     if (state.services.some((it) => hasNoCandidate(it, state))) await this.#observe(since, 0);
-    await this.#until(() => unexcused(history, unrecovered(history, since)).length === 0);
+    await this.#untilExcused(() => unrecovered(history, since));
     const recoveredAt = history.now;
     await this.#until(() => {
       this.#traffic.breakOverdue(since, recoveredAt);

@@ -5,7 +5,7 @@
 
 import { connectionsToDeadPods } from './dead-node-rule.ts';
 import { interruptedEgress, untranslatedPods } from './egress-rule.ts';
-import { exceptions } from './exceptions.ts';
+import { excusesOf } from './exceptions/all.ts';
 import {
   type Attempt,
   alarmOf,
@@ -68,6 +68,10 @@ export const RECOVERY_MS = 40_000;
 
 /** The violations that no exception covers. */
 export function findings(history: History): Violation[] {
+  return unexcused(history, violationsIn(history));
+}
+
+export function violationsIn(history: History): Violation[] {
   const rules = [
     unreportedFailures,
     falseAlarms,
@@ -83,19 +87,11 @@ export function findings(history: History): Violation[] {
     hangingConnections,
     lastingOutages,
   ];
-  return unexcused(
-    history,
-    rules.flatMap((rule) => rule(history)),
-  );
+  return rules.flatMap((rule) => rule(history));
 }
 
 export function unexcused(history: History, violations: readonly Violation[]): Violation[] {
-  return violations.filter(
-    (violation) =>
-      !exceptions.some(
-        ({ rules, applies }) => rules.includes(violation.rule) && applies(violation, history),
-      ),
-  );
+  return violations.filter((violation) => excusesOf(violation, history).length === 0);
 }
 
 function judgedSamples({ samples, judgedFrom }: History): Map<string, Sample[]> {

@@ -4,6 +4,12 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import {
+  countExcuses,
+  describeExcuses,
+  type Excused,
+  exceptions,
+} from '../../lab/scenarios/exceptions/all.ts';
 import { emptyHistory, type Sample } from '../../lab/scenarios/history.ts';
 import { unexcused, type Violation } from '../../lab/scenarios/rules.ts';
 import {
@@ -291,4 +297,14 @@ test('a node that does not forward may go unreported only where the probe is bli
       },
     );
   }
+});
+
+test('a run counts the violations that each exception excuses, and lists the unused ones too', () => {
+  const history = emptyHistory({ ...base, deadPods: web.pods });
+  const violation = { rule: 1, since: 0, at: 10_000, client: outside, message: '' } as const;
+  const excused: Excused = {};
+  countExcuses(excused, [violation, violation, { ...violation, client: api }], history);
+  const [, first, ...others] = describeExcuses([excused, {}, excused]).split('\n');
+  assert.match(first ?? '', /^ +2 +4 {2}A Service without a ready endpoint/);
+  assert.equal(others.filter((line) => /^ +0 +0 /.test(line)).length, exceptions.length - 1);
 });

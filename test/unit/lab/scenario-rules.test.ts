@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { exceptions } from '../../lab/scenarios/exceptions.ts';
+import { exceptions } from '../../lab/scenarios/exceptions/all.ts';
 import { emptyHistory, type History, type Sample } from '../../lab/scenarios/history.ts';
 import { findings, replyDeadline } from '../../lab/scenarios/rules.ts';
 import {

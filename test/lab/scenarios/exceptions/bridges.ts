@@ -1,0 +1,116 @@
+/** Exceptions for hosts whose NICs are in bridges, where `br_netfilter` drops packets. Pure. */
+import {
+  alarmOf,
+  currentState,
+  type History,
+  hasFailed,
+  holdersDuring,
+  type Period,
+  periodsDuring,
+  within,
+} from '../history.ts';
+import type { Violation } from '../rules.ts';
+import { isOutside, type ServicePlan, type State, vipsOf } from '../scenario.ts';
+import { candidatesOf, faultsDuring } from '../soundness.ts';
+import { type Exception, isProbed, plansOf, SAMPLE_AGE_MS } from './context.ts';
+
+/** The probe has compared all members by then. */
+const PROBED_MS = 30_000;
+/** A run of failures that is less likely than this is an outage, and not bad luck. */
+const LEAST_CHANCE = 1e-4;
+
+export const bridges: readonly Exception[] = [
+  {
+    name: 'With `br_netfilter`, a bridged holder cannot forward to the pods of other nodes',
+    rules: [2, 4, 6, 7, 13],
+    limit:
+      'docs/reference/known-issues.md#some-connections-to-a-cluster-service-time-out-on-bridged-nics',
+    applies: (violation, history) =>
+      currentState(history).network === 'bridged-nics' &&
+      (reportsOnlyBridge(violation, history) || isDroppedByBridge(violation, history)),
+  },
+  {
+    name: 'The finding about a bridged holder disappears while that holder hangs',
+    rules: [1],
+    limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
+    applies: (violation, history) => {
+      const holders = holdersDuring(history, violation.client?.vip ?? '', violation);
+      const isHungHolder = ({ step, hosts }: Period): boolean =>
+        (step?.kind === 'hung-host' || step?.kind === 'hung-agent') &&
+        hosts.some((it) => holders.has(it));
+      return (
+        currentState(history).network === 'bridged-nics' &&
+        violation.sample?.verdict !== 'healthy' &&
+        isDroppedByBridge(violation, history) &&
+        faultsDuring(history, violation).some(isHungHolder)
+      );
+    },
+  },
+];
+
+/**
+ * A member may be DEGRADED because of the bridge, until the probe has shown for each `Cluster`
+ * Service that its holder has all pods.
+ */
+function reportsOnlyBridge({ rule, sample, at }: Violation, history: History): boolean {
+  const state = currentState(history);
+  const services = state.services.filter(({ policy }) => policy === 'Cluster');
+  const vips = services.flatMap(vipsOf);
+  const isSettled = periodsDuring(history, { since: at - PROBED_MS, at }).length === 0;
+  if (sample === undefined) return false;
+  const warnings = sample.warnings.filter((it) => !it.includes("cannot reach other nodes' pods"));
+  // Rule 2 allows other faults, such as a dead voter, if they make no claim about clients.
+  const isOnlyCause =
+    rule === 2
+      ? alarmOf({ ...sample, warnings }) === null
+      : sample.faults.every((it) => it === 'service-bridge' || it === 'service-not-forwarded');
+  return (
+    sample.verdict === 'degraded' &&
+    services.some((service) => !isSettled || !canShowAllPodsOnHolder(service, state)) &&
+    sample.faults.includes('service-bridge') &&
+    isOnlyCause &&
+    sample.unserved.every((vip) => rule === 4 && vips.includes(vip))
+  );
+}
+
+/** The probe must fail every other Node, and it leaves out a drained member. */
+function canShowAllPodsOnHolder(service: ServicePlan, state: State): boolean {
+  return (
+    service.pods.length === 1 &&
+    state.drained.length === 0 &&
+    candidatesOf(service, state).length > 1 &&
+    canProbeFindPod(service, state)
+  );
+}
+
+/** The probe moves a VIP within seconds, but only to a member that answers every SYN. */
+function canProbeFindPod(service: ServicePlan, state: State): boolean {
+  const canProbe = isProbed(service, state);
+  const live = service.pods.filter((it) => !state.deadPods.includes(it));
+  return canProbe && live.length === 1 && candidatesOf(service, state).includes(live[0] ?? '');
+}
+
+/** Clients outside reach only the holder's own pods, so a holder with a pod serves its share. */
+function isDroppedByBridge(violation: Violation, history: History): boolean {
+  const { client, rule, at } = violation;
+  if (client === undefined) return false;
+  const span = { since: violation.since - SAMPLE_AGE_MS, at };
+  const holders = [...holdersDuring(history, client.vip, span)];
+  const attempts = within(history.attempts, { since: 0, at }).filter(
+    (it) => it.client === client && it.outcome !== null,
+  );
+  const failuresInRow = attempts.length - 1 - attempts.findLastIndex((it) => !hasFailed(it));
+  const isExplained = (holder: string, service: ServicePlan, state: State): boolean => {
+    const { pods } = service;
+    if (pods.includes(holder) && !state.deadPods.includes(holder))
+      return pods.length > 1 && (1 - 1 / pods.length) ** failuresInRow >= LEAST_CHANCE;
+    return rule >= 6 || !canProbeFindPod(service, state);
+  };
+  return (
+    isOutside(client) &&
+    plansOf(violation, history, span).some(
+      ([service, state]) =>
+        service.policy === 'Cluster' && holders.some((it) => isExplained(it, service, state)),
+    )
+  );
+}
