@@ -14,6 +14,11 @@ if (Number.parseInt(process.versions.node, 10) < 24) {
   process.exit(1);
 }
 
+// Node.js has started without bin/holdfast, which explains these two steps. A listener replaces
+// the handler that opens the debugger.
+process.on('SIGUSR1', () => undefined);
+delete process.env.NODE_TLS_REJECT_UNAUTHORIZED;
+
 // Type stripping prints an ExperimentalWarning.
 process.removeAllListeners('warning');
 if (existsSync(new URL('../dist/main.js', import.meta.url))) {

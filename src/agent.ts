@@ -5,6 +5,7 @@ import { CLAIM_MS } from './agent/cluster-member.ts';
 import { statusLine } from './agent/facts.ts';
 import { loadHooks } from './agent/load-hooks.ts';
 import { watchLoop } from './agent/loop-watch.ts';
+import { ignoreReloadSignals } from './agent/signals.ts';
 import { attempt } from './agent/start-stop.ts';
 import { warmUp } from './agent/warm-up/warm-up.ts';
 import { beat } from './agent/watchdog.ts';
@@ -93,6 +94,7 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
     log.error('agent.crashed', { why: describeError(error) });
     recorder.flushSync();
   });
+  ignoreReloadSignals(log);
   requireCapabilities();
   rememberSettingsIn(paths.hostSettings);
   const pki = readPki(paths.pki);

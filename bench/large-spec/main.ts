@@ -46,7 +46,7 @@ const BLOCK_RENEWALS = `table ip firewall {
 const members = Number(process.env.MEMBERS ?? 3);
 const hasTcx = release().localeCompare('6.6', 'en', { numeric: true }) >= 0;
 const meter = new URL('turn-meter.mjs', import.meta.url);
-process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${meter}`;
+process.env.HOLDFAST_NODE_OPTIONS = `${process.env.HOLDFAST_NODE_OPTIONS ?? ''} --import=${meter}`;
 
 function allocationsOf({ services = 0 }: LargeSpec): readonly Allocation[] {
   return Array.from({ length: services }, (_, at) => ({

@@ -3,4 +3,6 @@
 set -eu
 self=$(readlink -f -- "$0")
 home=${self%/*}
-exec "$home/bin/node" "$home/dist/${self##*/}.js" "$@"
+# See bin/holdfast for the variable and the option.
+unset NODE_OPTIONS
+exec "$home/bin/node" --disable-sigusr1 "$home/dist/${self##*/}.js" "$@"

@@ -4,7 +4,7 @@ import { type Millis, sleep, systemClock, within } from '../base/clock.ts';
 import { createAddressTable } from '../linux/netlink/address-table.ts';
 import { openDhcpSocket } from '../linux/packets/dhcp-socket.ts';
 import { createPacketLink } from '../linux/packets/packet-link.ts';
-import { dropOomProtection, parentChannel } from '../process/parent.ts';
+import { dropOomProtection, ignoreStopSignals, parentChannel } from '../process/parent.ts';
 import { probeCodec } from '../vip/frames.ts';
 import type { Link } from '../vip/ports.ts';
 import { nextChange } from './changes.ts';
@@ -76,5 +76,6 @@ async function main(): Promise<never> {
 }
 
 process.on('disconnect', () => process.exit(0));
+ignoreStopSignals();
 dropOomProtection();
 await main();

@@ -21,10 +21,12 @@ export function parentChannel<In, Out>(): Parent<In, Out> {
 
 /**
  * On a stop, systemd signals all processes of the unit. A child ignores that signal, because the
- * agent still needs its children while it hands its VIPs over.
+ * agent still needs its children while it hands its VIPs over. A child also ignores the signals
+ * that the agent survives (agent/signals.ts), which `systemctl kill` sends to the whole unit.
  */
 export function ignoreStopSignals(): void {
-  for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => undefined);
+  for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR2'])
+    process.on(signal, () => undefined);
 }
 
 /** Gives up the protection from the OOM killer that a child inherits from the agent. */

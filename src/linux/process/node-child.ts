@@ -14,10 +14,10 @@ const PR_SET_PDEATHSIG = 1;
  */
 const NOT_INHERITED: readonly string[] = ['NOTIFY_SOCKET', 'WATCHDOG_USEC', 'WATCHDOG_PID'];
 /**
- * The same heap flag as in bin/holdfast. With V8's default, garbage fills 30 MB before it is
- * collected.
+ * The same flags as in bin/holdfast. With the defaults, garbage fills 30 MB before it is collected,
+ * and SIGUSR1 opens a debugger.
  */
-const SMALL_HEAP = '--max-semi-space-size=2';
+const COMMON_FLAGS: readonly string[] = ['--max-semi-space-size=2', '--disable-sigusr1'];
 /**
  * The descriptor under which the child inherits `listeners`. It follows the three standard streams
  * and the message channel.
@@ -34,7 +34,7 @@ export function spawnNode(entry: string, options: NodeChildOptions): ChildProces
   const { listeners = null, nodeFlags = [] } = options;
   const env = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.includes(name));
   const args = listeners === null ? [] : [`${LISTENERS_FD}`];
-  return spawnPromptly(process.execPath, [SMALL_HEAP, ...nodeFlags, entry, ...args], {
+  return spawnPromptly(process.execPath, [...COMMON_FLAGS, ...nodeFlags, entry, ...args], {
     stdio: ['ignore', 'inherit', 'inherit', 'ipc', ...(listeners === null ? [] : [listeners])],
     env: Object.fromEntries(env),
   });

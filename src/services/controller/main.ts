@@ -7,7 +7,7 @@ import { systemClock } from '../../base/clock.ts';
 import type { AddressReply } from '../../cluster/service-probes.ts';
 import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
-import { dropOomProtection, parentChannel } from '../../process/parent.ts';
+import { dropOomProtection, ignoreStopSignals, parentChannel } from '../../process/parent.ts';
 import { Requests } from '../../process/requests.ts';
 import { Client, tokenConfig } from './client.ts';
 import { Controller } from './controller.ts';
@@ -91,6 +91,7 @@ function main(): void {
     controller.wake();
   });
   process.on('disconnect', () => process.exit(0));
+  ignoreStopSignals();
   dropOomProtection();
 
   const report = (): void => {

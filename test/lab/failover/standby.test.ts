@@ -20,7 +20,7 @@ const HANG_MS = 6_000;
 const VIPS = 100;
 
 const preload = new URL('../harness/programs/stall-on-signal.mjs', import.meta.url);
-process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${preload}`;
+process.env.HOLDFAST_NODE_OPTIONS = `--import=${preload}`;
 
 async function value(host: Host, name: string): Promise<number | null> {
   return metric(await metricsOf(host), `holdfast_${name}`) ?? null;

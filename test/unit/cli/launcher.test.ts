@@ -1,7 +1,15 @@
 /** `bin/holdfast` as users and scripts call it: from anywhere, through links, with any PATH. */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { test } from 'node:test';
@@ -55,6 +63,28 @@ test('a reader that closes early is not an error', () => {
 
   assert.equal(outcome.stderr, '');
   assert.equal(outcome.stdout, 'U');
+});
+
+test('variables that are meant for other Node.js programs have no effect', (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'holdfast-launcher-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  const env = {
+    NODE_OPTIONS: '--inspect=127.0.0.1:0',
+    NODE_DEBUG: 'esm',
+    NODE_V8_COVERAGE: folder,
+    NODE_COMPILE_CACHE: folder,
+    NODE_TLS_REJECT_UNAUTHORIZED: '0',
+  };
+  const print = 'data:text/javascript,console.log(process.env.NODE_TLS_REJECT_UNAUTHORIZED)';
+
+  const { stdout, stderr } = spawnSync(launcher, ['version'], {
+    encoding: 'utf8',
+    env: { ...env, HOLDFAST_NODE_OPTIONS: `--import=${print}` },
+  });
+
+  assert.equal(stderr, '');
+  assert.match(stdout, /^undefined\n/);
+  assert.deepEqual(readdirSync(folder), []);
 });
 
 test('after npm install without -g, the command becomes the Node.js that npm has hoisted', (t) => {
