@@ -87,11 +87,15 @@ const k3s: Distribution = {
   ],
   beforeServices:
     "Only if Holdfast is to serve Services too, turn off k3s's ServiceLB on every server: put\n" +
-    '`disable: [servicelb]` in /etc/rancher/k3s/config.yaml before k3s starts or restarts.',
+    '`disable+: [servicelb]` in /etc/rancher/k3s/config.yaml before k3s starts or restarts.',
 };
 
+/**
+ * In the `config.yaml` of k3s and RKE2, a repeated key silently replaces the earlier one. A key that
+ * ends in `+` appends to the earlier list instead, so the operator's own entries stay.
+ */
 function rke2Steps({ host }: ApiEndpoint, settings: readonly string[]): readonly string[] {
-  const lines = [`tls-san: ["${host}"]`, ...settings].map((line) => `'${line}'`);
+  const lines = [`tls-san+: ["${host}"]`, ...settings].map((line) => `'${line}'`);
   return [
     'mkdir -p /etc/rancher/rke2',
     `printf '%s\\n' ${lines.join(' ')} >> /etc/rancher/rke2/config.yaml`,
@@ -106,7 +110,7 @@ const rke2: Distribution = {
   ports: [RKE2_SUPERVISOR_PORT],
   listensBeforeJoin: true,
   kubeconfig: '/etc/rancher/rke2/rke2.yaml',
-  summary: ({ host }) => `install RKE2 with \`tls-san: ["${host}"]\``,
+  summary: ({ host }) => `install RKE2 with \`tls-san+: ["${host}"]\``,
   first: (api) => [...rke2Steps(api, []), 'cat /var/lib/rancher/rke2/server/node-token'],
   others: (api) =>
     rke2Steps(api, [
@@ -132,7 +136,8 @@ function k0sSteps(api: ApiEndpoint, flags: string): readonly string[] {
   return [
     'curl -sSf https://get.k0s.sh | sh',
     'mkdir -p /etc/k0s',
-    `printf '%s\\n' ${lines.join(' ')} > /etc/k0s/k0s.yaml`,
+    // With `set -C`, the shell refuses to replace a configuration that the operator has written.
+    `(set -C; printf '%s\\n' ${lines.join(' ')} > /etc/k0s/k0s.yaml)`,
     `k0s install controller -c /etc/k0s/k0s.yaml --disable-components=endpoint-reconciler${flags}`,
     'k0s start',
   ];

@@ -172,7 +172,7 @@ step('connect stops at another load balancer, before it changes anything', async
   ]);
   await kubernetes.kubectl('annotate node n4 k3s.io/node-args-');
 
-  assert.match(stderr, /ServiceLB also serves .*the Node n4.*disable: \[servicelb\]/);
+  assert.match(stderr, /ServiceLB also serves .*the Node n4.*disable\+: \[servicelb\]/);
   assert.equal(code, 1);
   assert.deepEqual(await system.json(['holdfast', 'pool', 'list']), { pools: [] });
   assert.doesNotMatch(await kubernetes.kubectl('-n kube-system get serviceaccounts'), /holdfast/);

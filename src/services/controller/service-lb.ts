@@ -8,7 +8,7 @@ import { cleanupFinalizer, type Service } from './service.ts';
 import type { KubeNode } from './topology.ts';
 
 export const serviceLbRemedy =
-  'on every server, add `disable: [servicelb]` to /etc/rancher/k3s/config.yaml and restart ' +
+  'on every server, add `disable+: [servicelb]` to /etc/rancher/k3s/config.yaml and restart ' +
   'k3s (on RKE2, remove `enable-servicelb`)';
 
 /**

@@ -114,7 +114,7 @@ test('Traefik gets a VIP once ServiceLB is disabled, and the printed command let
   await cluster.api.call('PATCH', `${services}/traefik/status?fieldManager=k3s`, {
     status: { loadBalancer: { ingress } },
   });
-  await untilProblem('traefik', /^ServiceLB has given it .*disable: \[servicelb\]/);
+  await untilProblem('traefik', /^ServiceLB has given it .*disable\+: \[servicelb\]/);
   await n1.must(['pool', 'add', 'main', '10.77.0.200-10.77.0.220']);
   assert.equal(await ingressOf('traefik'), ingress.map(({ ip }) => ip).join());
 

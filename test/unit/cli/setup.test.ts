@@ -1,5 +1,9 @@
 /** `--for` and `--now` of `init`, `join` and `bootstrap`. */
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { type InitOptions, requestOf } from '../../../src/cli/commands/init.ts';
@@ -44,11 +48,31 @@ test('--for selects the frontends, and detection does unless some are given', as
 test('the next steps name the VIP, and do not install a distribution that runs', () => {
   const rke2 = defined(distributionNamed('rke2'), 'RKE2');
   const api = { host: 'fd00::100', port: 6443 };
-  assert.match(nextStepsText(rke2, api, true, having()), /tls-san: \["fd00::100"\]/);
+  assert.match(nextStepsText(rke2, api, true, having()), /tls-san\+: \["fd00::100"\]/);
   assert.match(nextStepsText(rke2, api, false, having()), /https:\/\/\[fd00::100\]:9345/);
   const running = nextStepsText(rke2, api, true, having(rke2.kubeconfig));
   assert.match(running, /^RKE2 already runs.*must include fd00::100/);
   assert.doesNotMatch(running, /curl/);
+});
+
+test('the printed steps keep what a configuration file already says', () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'holdfast-steps-'));
+  const api = { host: '10.0.0.100', port: 6443 };
+  const fileAfter = (name: string, before: string | null): string => {
+    const file = join(directory.path, `${name}-${before?.length}.yaml`);
+    if (before !== null) writeFileSync(file, before);
+    const steps = defined(distributionNamed(name), name).first(api);
+    const step = defined(
+      steps.find((it) => it.includes('printf')),
+      'the step that writes',
+    );
+    spawnSync('sh', ['-c', step.replace(/\/etc\/\S+\.yaml/, file)]);
+    return readFileSync(file, 'utf8');
+  };
+  assert.equal(fileAfter('rke2', 'tls-san: [api]\n'), 'tls-san: [api]\ntls-san+: ["10.0.0.100"]\n');
+  assert.equal(fileAfter('k0s', 'spec: {}\n'), 'spec: {}\n');
+  assert.match(fileAfter('k0s', null), /externalAddress: "10.0.0.100"/);
+  assert.match(`${distributionNamed('k3s')?.beforeServices}`, /`disable\+: \[servicelb\]`/);
 });
 
 test('the steps for k3s leave ServiceLB on, and say when to turn it off', () => {

@@ -111,7 +111,7 @@ test("the Nodes' addresses in a status are replaced once ServiceLB is disabled",
 
   const running = run('traefik', traefik, { node: started('k3s', 'server') });
   assert.equal(running.address, '');
-  assert.match(running.problem, /^ServiceLB has given it 10.0.0.9; .*disable: \[servicelb\]/);
+  assert.match(running.problem, /^ServiceLB has given it 10.0.0.9; .*disable\+: \[servicelb\]/);
   const byVariable = started('rke2', 'server', '{"RKE2_ENABLE_SERVICELB":"true"}');
   assert.equal(runsServiceLb(byVariable), true);
 });
