@@ -30,7 +30,8 @@ if (minutes <= 0 || minutes % REPORT_MINUTES !== 0) {
 
 await using lab = await createLab();
 if (process.env.RETAINED !== undefined) {
-  const probe = `HOLDFAST_NODE_OPTIONS=--import=${new URL('warm-memory-probe.ts', import.meta.url)}`;
+  const preload = new URL('warm-memory-probe.ts', import.meta.url);
+  const probe = `HOLDFAST_NODE_OPTIONS=--import=${preload}`;
   for (const host of lab.hosts)
     host.agentWrapper = ['env', `HOLDFAST_RETAINED=${host.directory}`, probe];
 }
