@@ -91,8 +91,8 @@ const k3s: Distribution = {
 };
 
 /**
- * In the `config.yaml` of k3s and RKE2, a repeated key silently replaces the earlier one. A key that
- * ends in `+` appends to the earlier list instead, so the operator's own entries stay.
+ * In the `config.yaml` of k3s and RKE2, a repeated key silently replaces the earlier one. A key
+ * that ends in `+` appends to the earlier list instead, so the operator's own entries stay.
  */
 function rke2Steps({ host }: ApiEndpoint, settings: readonly string[]): readonly string[] {
   const lines = [`tls-san+: ["${host}"]`, ...settings].map((line) => `'${line}'`);
