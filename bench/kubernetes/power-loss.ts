@@ -86,7 +86,7 @@ export async function measurePowerLoss(
     console.error(table(own));
     rows.push(...own);
     await scene.restore(plan.victim);
-    if (!avoids) await operator.connect();
+    if (!avoids) await operator.connect('--avoid-dead-nodes');
   }
   await scene.deleteServices();
   return table(rows);

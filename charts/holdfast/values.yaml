@@ -53,8 +53,8 @@ services:
   classOnly: false
   # Keep new connections away from the pods of a dead node.
   avoidDeadNodes: true
-  # Mark the pods of a dead node as not ready before Kubernetes does.
-  markDeadPods: false
+  # Mark the pods of a dead node as not ready before Kubernetes does. `auto`: where Cilium runs.
+  markDeadPods: "auto"
 bgp:
   # The Secrets in the release's namespace that BGPPeers may name.
   passwordSecrets: []

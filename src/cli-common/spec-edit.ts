@@ -144,15 +144,16 @@ export function removeFrontend(name: string): SpecEdit {
   };
 }
 
-/** Adds a static backend, or updates the weight of an existing one. */
+/** Adds a static backend. In an existing one, only the given settings are changed. */
 export function addBackend(
   frontendName: string | null,
-  backend: BackendAddress & Pick<StaticBackend, 'weight' | 'mode' | 'backup'>,
+  backend: BackendAddress & Partial<Pick<StaticBackend, 'weight' | 'mode' | 'backup'>>,
 ): SpecEdit {
   return (spec) => {
     const frontend = frontendName === null ? onlyFrontend(spec) : frontendNamed(spec, frontendName);
     const known = frontend.backends.static.find((each) => isAt(each, backend));
-    const added = { draining: false, ...known, ...backend };
+    const defaults = { draining: false, weight: 1, mode: 'masquerade' } as const;
+    const added = { ...defaults, ...known, ...backend };
     // An existing backend keeps its position, because the order of backup backends matters.
     return withStatic(spec, [frontend.name], (all) =>
       known === undefined ? [...all, added] : all.with(all.indexOf(known), added),

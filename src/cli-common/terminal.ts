@@ -62,23 +62,26 @@ async function ask(question: string): Promise<string> {
 }
 
 /**
- * Prints a warning, and on a terminal asks whether to go on. Without a terminal, as in a script,
- * the command always goes on.
+ * Gets the operator's consent to a step that can do harm. `--yes` gives it in advance, and on a
+ * terminal the operator is asked. In a script or over `ssh HOST COMMAND`, the question cannot be
+ * asked, so the answer is no.
  *
+ * @param harm what the step would do, or why it is in doubt
  * @throws OperatingError `needs-confirmation`
  */
 export async function confirm(
   terminal: Terminal,
-  warning: string,
+  harm: string,
   { yes }: { readonly yes?: boolean },
 ): Promise<void> {
-  terminal.err(`warning: ${warning}\n`);
-  if (yes || terminal.ask === undefined) return;
-  if (/^y(es)?$/i.test((await terminal.ask('Continue? [y/N] ')).trim())) return;
-  throw new OperatingError({
-    code: 'needs-confirmation',
-    message: 'canceled; nothing was changed',
-  });
+  const code = 'needs-confirmation';
+  if (!yes && terminal.ask === undefined) {
+    const message = `${harm}; nothing was changed`;
+    throw new OperatingError({ code, message, hint: 'repeat it with --yes to confirm' });
+  }
+  terminal.err(`warning: ${harm}\n`);
+  if (yes || /^y(es)?$/i.test((await terminal.ask?.('Continue? [y/N] '))?.trim() ?? '')) return;
+  throw new OperatingError({ code, message: 'canceled; nothing was changed' });
 }
 
 interface Outlet {

@@ -17,6 +17,15 @@ const defaultClass = 'holdfast';
 const pauseImage = 'registry.k8s.io/pause:3.10';
 const className = /^(?:[a-z0-9][a-z0-9.-]{0,252}\/)?[A-Za-z0-9](?:[\w.-]{0,61}[A-Za-z0-9])?$/;
 
+/** What the first `kubernetes connect` uses for the flags that it is not given. */
+export const defaultFlags: ControllerFlags = {
+  class: defaultClass,
+  discovery: true,
+  avoidDeadNodes: true,
+  holdDrainImage: pauseImage,
+};
+
+/** Adds the flags of `bootstrap --kubernetes`. A pod's flags are all of its options. */
 export function withControllerFlags(command: Command): Command {
   return command
     .option('--class <name>', 'loadBalancerClass to serve', defaultClass)
@@ -33,22 +42,28 @@ export function withControllerFlags(command: Command): Command {
 }
 
 /**
- * Adds the flags of `kubernetes set`. Each switch has both a `--X` and a `--no-X` form, and no flag
- * has a default, so that an absent flag changes nothing.
+ * Adds the flags of `kubernetes connect` and `set`. Each switch has both a `--X` and a `--no-X`
+ * form, and no flag has a default, so that an absent flag changes nothing.
  */
 export function withChangeFlags(command: Command): Command {
   return command
-    .option('--class <name>', 'loadBalancerClass to serve')
+    .option('--class <name>', `loadBalancerClass to serve (initially ${defaultClass})`)
     .option('--class-only', 'ignore Services that have no loadBalancerClass')
-    .option('--no-class-only', 'serve them too')
-    .option('--discovery', 'add API servers on other hosts as backends')
+    .option('--no-class-only', 'serve them too (initial setting)')
+    .option('--discovery', 'add API servers on other hosts as backends (initial setting)')
     .option('--no-discovery', 'do not add them')
-    .option('--avoid-dead-nodes', 'keep new connections away from the pods of a dead node')
+    .option(
+      '--avoid-dead-nodes',
+      "keep new connections away from a dead node's pods (initial setting)",
+    )
     .option('--no-avoid-dead-nodes', 'let them go there')
-    .option('--mark-dead-pods', 'mark the pods on a dead node as not ready; needs pods/status')
+    .option(
+      '--mark-dead-pods',
+      'mark the pods on a dead node as not ready (initial setting with Cilium)',
+    )
     .option('--no-mark-dead-pods', 'leave that to Kubernetes')
     .option('--hold-drain', 'make the drain of a control-plane Node wait until the VIP is safe')
-    .option('--no-hold-drain', 'let it proceed')
+    .option('--no-hold-drain', 'let it proceed (initial setting)')
     .option('--hold-drain-image <image>', 'image of the pods that --hold-drain creates');
 }
 
@@ -63,27 +78,6 @@ export function flagsOf(options: ControllerOptions): Required<ControllerFlags> {
     holdDrain: options.drainHoldImage !== undefined,
     holdDrainImage: options.drainHoldImage ?? pauseImage,
   };
-}
-
-/**
- * Lists the flags of an earlier `kubernetes connect` that a new one would drop: those that are set
- * in `active`, and have their defaults in `next`.
- */
-export function droppedFlags(active: ControllerOptions, next: ControllerOptions): string[] {
-  const words = (options: ControllerOptions): readonly (string | false)[] => {
-    const flags = flagsOf(options);
-    return [
-      flags.class !== defaultClass && `--class ${flags.class}`,
-      flags.classOnly && '--class-only',
-      !flags.discovery && '--no-discovery',
-      !flags.avoidDeadNodes && '--no-avoid-dead-nodes',
-      flags.markDeadPods && '--mark-dead-pods',
-      flags.holdDrain && '--hold-drain',
-      flags.holdDrainImage !== pauseImage && `--hold-drain-image ${flags.holdDrainImage}`,
-    ];
-  };
-  const kept = words(next);
-  return words(active).flatMap((word, at) => (word && !kept[at] ? word : []));
 }
 
 export function controllerOptions(flags: ControllerFlags): ControllerOptions {

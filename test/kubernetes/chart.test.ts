@@ -152,6 +152,19 @@ test('every value gives the same objects both ways, and each time', async () => 
   ]);
 });
 
+test('where Cilium runs, the voters mark dead pods unless the values say otherwise', async () => {
+  const marks = async (...flags: string[]): Promise<boolean> => {
+    const text = await helm('template', 'holdfast', chartDirectory, ...flags);
+    assert.equal(text.includes('pods/status'), text.includes('--mark-dead-pods'));
+    return text.includes('--mark-dead-pods');
+  };
+  const cilium = '--api-versions=cilium.io/v2';
+  assert.equal(await marks(), false);
+  assert.equal(await marks(cilium), true);
+  assert.equal(await marks(cilium, '--set=services.markDeadPods=false'), false);
+  assert.equal(await marks(cilium, '--set=services.avoidDeadNodes=false'), false);
+});
+
 test('without voters, the chart has no cluster-wide permissions', async () => {
   assert.deepEqual(
     Object.keys(await renderBothWays({ voters: { enabled: false } })),

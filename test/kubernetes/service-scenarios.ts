@@ -270,7 +270,7 @@ export const serviceScenarios: Readonly<Record<string, Scenario>> = {
     await pods.untilReply(vip, /^n4 /);
     await worker.system.sh('systemctl start holdfast');
     await cluster.kubectl('delete', 'service', 'solo', 'spread');
-    await operator.connect();
+    await operator.connect('--no-mark-dead-pods');
   },
 
   async 'Service VIPs work with kube-proxy in nftables mode'(cluster) {

@@ -432,6 +432,7 @@ export const rules: readonly Rule[] = [
     path: 'cli/commands/kubernetes.ts',
     may: [
       'services/controller/account.ts',
+      'services/controller/cilium-presence.ts',
       'services/controller/setup.ts',
       'services/resources/definitions.ts',
     ],

@@ -78,7 +78,7 @@ rules:
       - bgppeers/status
     verbs:
       - patch
-  {{- if (dig "services" "markDeadPods" false $values) }}
+  {{- if (ternary (and (dig "services" "avoidDeadNodes" true $values) (or (.Capabilities.APIVersions.Has "cilium.io/v2") (not (empty (lookup "v1" "ConfigMap" "kube-system" "cilium-config"))))) (dig "services" "markDeadPods" "auto" $values) (not (ne (printf "%v" (dig "services" "markDeadPods" "auto" $values)) "auto"))) }}
   - apiGroups:
       - ""
     resources:
@@ -260,7 +260,7 @@ spec:
             {{- if (not (dig "services" "avoidDeadNodes" true $values)) }}
             - "--no-avoid-dead-nodes"
             {{- end }}
-            {{- if (dig "services" "markDeadPods" false $values) }}
+            {{- if (ternary (and (dig "services" "avoidDeadNodes" true $values) (or (.Capabilities.APIVersions.Has "cilium.io/v2") (not (empty (lookup "v1" "ConfigMap" "kube-system" "cilium-config"))))) (dig "services" "markDeadPods" "auto" $values) (not (ne (printf "%v" (dig "services" "markDeadPods" "auto" $values)) "auto"))) }}
             - "--mark-dead-pods"
             {{- end }}
           env:

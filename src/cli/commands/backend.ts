@@ -18,8 +18,8 @@ import { readLists } from './status.ts';
 
 interface BackendOptions extends EditOptions {
   readonly frontend?: string;
-  readonly weight: string;
-  readonly mode: string;
+  readonly weight?: string;
+  readonly mode?: string;
   readonly backup?: boolean;
 }
 
@@ -31,22 +31,20 @@ export const registerBackend: Register = (program, context, done) => {
     .command('backend')
     .description('manage backends: add, remove, drain, list');
 
-  withOutput(backend.command('add').description('add a static backend'))
+  withOutput(backend.command('add').description('add a static backend, or change one'))
     .argument('<address:port>', 'IP address or DNS name, and port')
     .option('--frontend <name>', 'frontend name (default: the only one)')
-    .option('--weight <n>', `relative weight, 1 to ${MAX_WEIGHT}`, '1')
-    .option('--mode <name>', `${modes.join(', ')}; only masquerade uses NAT`, modes[0])
+    .option('--weight <n>', `relative weight, 1 to ${MAX_WEIGHT} (initially 1)`)
+    .option('--mode <name>', 'masquerade (initial setting, uses NAT), direct or tunnel')
     .option('--backup', 'use it only while no other backend is available')
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (given: string, options: BackendOptions) => {
-        const weight = countValue('--weight', options.weight, MAX_WEIGHT);
-        const mode = choiceValue('--mode', options.mode, modes);
-        const { frontend = null } = options;
+        const { frontend = null, weight, mode } = options;
         const added = {
           ...backendAt(given),
-          weight,
-          mode,
+          ...(weight !== undefined && { weight: countValue('--weight', weight, MAX_WEIGHT) }),
+          ...(mode !== undefined && { mode: choiceValue('--mode', mode, modes) }),
           ...(options.backup === true && { backup: true }),
         };
         await editSpec(context, options, addBackend(frontend, added));

@@ -1,7 +1,7 @@
 /** `holdfast kubernetes connect|set|status` and their siblings: LoadBalancer Services. */
 
 import { sleep } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
+import { describeError, OperatingError } from '../../base/errors.ts';
 import { count } from '../../base/words.ts';
 import {
   type Context,
@@ -23,14 +23,14 @@ import { durationValue, joined } from '../../cli-common/values.ts';
 import type { DeadNodeReport, KubernetesStatus } from '../../cluster/kubernetes.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import { accountObjects } from '../../services/controller/account.ts';
+import type { ControllerOptions } from '../../pod/settings.ts';
+import { type AccountObject, accountObjects } from '../../services/controller/account.ts';
 import {
   type ControllerFlags,
   controllerOptions,
-  droppedFlags,
+  defaultFlags,
   flagsOf,
   withChangeFlags,
-  withControllerFlags,
 } from '../controller-flags.ts';
 import type { Conflict } from '../kubernetes/competitors.ts';
 import type { ActiveConnection } from '../kubernetes/connection.ts';
@@ -41,7 +41,7 @@ import type { SpeakerOptions } from '../kubernetes/speakers.ts';
 import { imageRepository } from '../manifest/image.ts';
 import { gatewayFlag, poolFrom, warnOfPool } from './pool.ts';
 
-interface ConnectOptions extends OutputOptions, ControllerFlags {
+interface ConnectOptions extends OutputOptions, Partial<ControllerFlags> {
   readonly kubeconfig?: string;
   readonly pool?: string;
   readonly interface?: string;
@@ -52,7 +52,7 @@ interface ConnectOptions extends OutputOptions, ControllerFlags {
   readonly timeout: string;
 }
 
-type SetOptions = Partial<ControllerFlags> & Omit<ConnectOptions, keyof ControllerFlags>;
+const namespaceDefault = '(default: as before, or holdfast-system)';
 
 export const registerKubernetes: Register = (program, context, done) => {
   const kubernetes = program
@@ -66,7 +66,7 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option('--interface <name>', "that pool's interface (default: by subnet)")
     .option(...gatewayFlag, joined)
     .option(...kubeconfigFlag);
-  withControllerFlags(connecting)
+  withChangeFlags(connecting)
     .option('--crds', 'install or update the AddressPool and BGPPeer definitions')
     .option('--dry-run', 'only print the ServiceAccount and its RBAC objects')
     .option(
@@ -83,17 +83,17 @@ export const registerKubernetes: Register = (program, context, done) => {
     ),
   )
     .option(...kubeconfigFlag)
-    .option('--yes', 'do not ask on a terminal, even if Services lose their VIPs')
+    .option('--yes', 'confirm: Services lose their VIPs, or another load balancer serves them too')
     .option('--timeout <duration>', 'how long to wait for the controller', '1m')
-    .action(done((options: SetOptions) => set(context, options)));
+    .action(done((options: ConnectOptions) => set(context, options)));
 
   withOutput(kubernetes.command('add-speakers').description('run a speaker pod on every worker'))
     .option(
       '--image <name>',
       `default: this version, from the running speakers' repository or ${imageRepository}`,
     )
-    .option('-f, --values <file>', "a file with the Helm chart's values")
-    .option('-n, --namespace <name>', 'created if it is missing', 'holdfast-system')
+    .option('-f, --values <file>', "a file with the Helm chart's values to change")
+    .option('-n, --namespace <name>', `created if it is missing ${namespaceDefault}`)
     .option(...kubeconfigFlag)
     .option('--yes', 'make an existing namespace privileged')
     .option('--timeout <duration>', 'how long to wait for the pods', '5m')
@@ -106,7 +106,7 @@ export const registerKubernetes: Register = (program, context, done) => {
   withOutput(
     kubernetes.command('remove-speakers').description('delete those pods, and their keys and data'),
   )
-    .option('-n, --namespace <name>', 'where they run', 'holdfast-system')
+    .option('-n, --namespace <name>', `where they run ${namespaceDefault}`)
     .option(...kubeconfigFlag)
     .option('--yes', 'confirm the removal')
     .option('--timeout <duration>', 'how long to wait for the workers', '5m')
@@ -147,10 +147,10 @@ export const registerKubernetes: Register = (program, context, done) => {
 };
 
 /**
- * `kubernetes set`: connects again with the options that are in effect, except for those that the
- * command line changes.
+ * `kubernetes set`: repeats `connect`, but only for the Kubernetes cluster that is already
+ * connected.
  */
-async function set(context: Context, options: SetOptions): Promise<ExitCode> {
+async function set(context: Context, options: ConnectOptions): Promise<ExitCode> {
   const { activeConnection } = await import('../kubernetes/connection.ts');
   const { refuseOtherCluster } = await import('../kubernetes/speaker-objects.ts');
   const active = await withAgent(context, options, activeConnection);
@@ -158,7 +158,7 @@ async function set(context: Context, options: SetOptions): Promise<ExitCode> {
   if (active.isOfChart) throw setByChart();
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));
-  return connect(context, { ...flagsOf(active), ...options, kubeconfig }, 'set');
+  return connect(context, { ...options, kubeconfig });
 }
 
 function notConnected(): OperatingError {
@@ -177,29 +177,20 @@ function setByChart(): OperatingError {
   });
 }
 
-async function connect(
-  context: Context,
-  options: ConnectOptions,
-  command: 'connect' | 'set' = 'connect',
-): Promise<ExitCode> {
-  const account = controllerOptions(options);
+async function connect(context: Context, options: ConnectOptions): Promise<ExitCode> {
+  // A mistyped flag is reported before the agent or Kubernetes is contacted.
+  controllerOptions({ ...defaultFlags, ...options });
   const pool = defaultPool(options);
   const definitions = options.crds
     ? (await import('../../services/resources/definitions.ts')).resourceDefinitions()
     : [];
-  if (options.dryRun) {
-    const items = [...definitions, ...accountObjects(account)];
-    const { formatKubernetesYaml } = await import('../yaml.ts');
-    const text = items.map(formatKubernetesYaml).join('---\n');
-    print(context, options, { apiVersion: 'v1', kind: 'List', items }, text);
-    return 0;
-  }
+  if (options.dryRun) return printObjects(context, options, definitions);
   const timeoutMs = durationValue('--timeout', options.timeout);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   const { createAccount, deleteDrainHold } = await import('../../services/controller/setup.ts');
   const { surveyCluster, speakerNeed, speakerText } = await import('../kubernetes/survey.ts');
   const { conflictsWith } = await import('../kubernetes/competitors.ts');
-  const { activeConnection, connectWarnings } = await import('../kubernetes/connection.ts');
+  const { activeConnection, connectRisks } = await import('../kubernetes/connection.ts');
   const { untilEstablished } = await import('../kubernetes/definitions.ts');
   const { apiBackends, obtainProbeToken } = await import('../kubernetes/probe-token.ts');
   return withAgent(context, options, async (agent) => {
@@ -208,37 +199,86 @@ async function connect(
     const before = await agent.kubernetesStatus();
     const active = await activeConnection(agent);
     if (active !== null && !options.yes) await refuseToLoseVips(active, kubeconfig);
-    const dropped = active !== null && command === 'connect' ? droppedFlags(active, account) : [];
-    if (dropped.length > 0) {
-      context.terminal.err(
-        `warning: this drops ${dropped.join(', ')} of the previous connect; ` +
-          '`holdfast kubernetes set` changes one option and keeps the others\n',
-      );
-    }
+    const { account, ciliumText } = await chooseOptions(options, active, kubeconfig);
     const { nodes, competitors } = await surveyCluster(kubeconfig);
     const conflicts = conflictsWith(account, competitors);
-    reportConflicts(context, conflicts, pool !== null && !options.yes);
+    const beginsToCompete =
+      active?.hasPools === true && conflicts.length > conflictsWith(active, competitors).length;
+    reportConflicts(context, conflicts, (pool !== null || beginsToCompete) && !options.yes);
     const { cluster, members } = await agent.status({ linearizable: false });
-    for (const warning of await connectWarnings(cluster.id, active, kubeconfig, account))
-      await confirm(context.terminal, warning, options);
+    const risks = await connectRisks(cluster.id, active, kubeconfig, account);
+    if (risks.length > 0) await confirm(context.terminal, risks.join('; '), options);
     if (pool !== null) await addDefaultPool(context, agent, pool);
-    if (holdsDrains(before) && !options.holdDrain) await deleteDrainHold(kubeconfig);
+    if (holdsDrains(before) && account.drainHoldImage === undefined)
+      await deleteDrainHold(kubeconfig);
     const created = await createAccount(kubeconfig, cluster.id, account, definitions);
     const probe = await obtainProbeToken(kubeconfig, await apiBackends(agent, members));
     await agent.connectKubernetes({ ...created, ...account, probeToken: probe.token });
 
-    const status = await untilRunning(context, agent, options, timeoutMs);
+    const status = await untilRunning(context, agent, timeoutMs);
     if (options.crds) await untilEstablished(context, kubeconfig, definitions, timeoutMs);
     const isIgnored = probe.token !== undefined && status.connected && !status.hasProbeToken;
     const problem = isIgnored ? 'upgrade all members, then connect again' : probe.problem;
     if (problem !== undefined)
       context.terminal.err(`warning: the health check gets no credentials: ${problem}\n`);
     const speakers = speakerNeed(members, nodes);
-    const text = `${statusText(status)}\n${speakerText(speakers, dataDirSuffix(pathsOf(options)))}`;
+    const advice = ciliumText + speakerText(speakers, dataDirSuffix(pathsOf(options)));
+    const text = `${statusText(status)}\n${advice}`;
     const found = { speakers, competitors: conflicts.map(({ name }) => name) };
     print(context, options, { ...status, ...found }, text);
     return isRunning(status) ? 0 : 1;
   });
+}
+
+/**
+ * Completes the command line. An option that it leaves out keeps the value that is in effect, and
+ * has its default only if Holdfast is not connected yet. Where Cilium runs, that default includes
+ * `--mark-dead-pods`, and `ciliumText` says so.
+ */
+async function chooseOptions(
+  given: Partial<ControllerFlags>,
+  active: ActiveConnection | null,
+  kubeconfig: string,
+): Promise<{ readonly account: ControllerOptions; readonly ciliumText: string }> {
+  const { runsCilium } = await import('../../services/controller/cilium-presence.ts');
+  const flags = { ...(active === null ? defaultFlags : flagsOf(active)), ...given };
+  const isUndecided = flags.markDeadPods === undefined && flags.avoidDeadNodes;
+  if (!isUndecided || !(await runsCilium(kubeconfig)))
+    return { account: controllerOptions(flags), ciliumText: '' };
+  return {
+    account: controllerOptions({ ...flags, markDeadPods: true }),
+    ciliumText:
+      'Cilium runs here, so --mark-dead-pods is on: the controller may patch pods/status, and\n' +
+      "marks a dead node's pods as not ready. To turn it off, run\n" +
+      '`holdfast kubernetes set --no-mark-dead-pods`.\n\n',
+  };
+}
+
+/**
+ * `--dry-run`. The objects depend on the options in effect and on whether Cilium runs. The command
+ * also works on a workstation, which can find out neither, and then goes by its flags alone.
+ */
+async function printObjects(
+  context: Context,
+  options: ConnectOptions,
+  definitions: readonly AccountObject[],
+): Promise<ExitCode> {
+  const { activeConnection } = await import('../kubernetes/connection.ts');
+  const { formatKubernetesYaml } = await import('../yaml.ts');
+  let account = controllerOptions({ ...defaultFlags, ...options });
+  try {
+    const active = await withAgent(context, options, activeConnection);
+    const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
+    ({ account } = await chooseOptions(options, active, kubeconfig));
+  } catch (error) {
+    if (!(error instanceof OperatingError)) throw error;
+    const why = describeError(error);
+    context.terminal.err(`warning: these objects reflect only the given options: ${why}\n`);
+  }
+  const items = [...definitions, ...accountObjects(account)];
+  const text = items.map(formatKubernetesYaml).join('---\n');
+  print(context, options, { apiVersion: 'v1', kind: 'List', items }, text);
+  return 0;
 }
 
 function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSpec | null {
@@ -251,9 +291,10 @@ function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSp
 }
 
 /**
- * Reports other load balancers that would serve the same Services as Holdfast. With `--pool`, such
- * a conflict is an error (`refuses`). Without `--pool` it is only a warning, because the operator
- * may be connecting just to get credentials for the API servers' health check.
+ * Reports other load balancers that would serve the same Services as Holdfast. Such a conflict is
+ * an error (`refuses`) if the command adds a pool, or offers existing pools to those Services.
+ * Otherwise it is only a warning, because the operator may be connecting just to get credentials
+ * for the API servers' health check, or to renew the account.
  */
 function reportConflicts(context: Context, conflicts: readonly Conflict[], refuses: boolean): void {
   for (const { message, hint } of conflicts) {
@@ -295,18 +336,11 @@ async function addDefaultPool(context: Context, agent: Operations, pool: PoolSpe
 async function untilRunning(
   { clock }: Context,
   agent: Operations,
-  options: ConnectOptions,
   timeoutMs: number,
 ): Promise<KubernetesStatus> {
   const deadline = clock.now() + timeoutMs;
   for (;;) {
     const status = await agent.kubernetesStatus();
-    if (options.markDeadPods && status.connected && !status.marksDeadPods)
-      throw olderLeader('--mark-dead-pods');
-    if (!options.avoidDeadNodes && status.connected && status.avoidsDeadNodes === undefined)
-      throw olderLeader('--no-avoid-dead-nodes');
-    if (options.holdDrain && status.connected && !status.holdsDrains)
-      throw olderLeader('--hold-drain');
     if (isRunning(status) || clock.now() >= deadline) return status;
     await sleep(clock, 200);
   }
@@ -327,14 +361,6 @@ async function refuseToLoseVips(active: ActiveConnection, kubeconfig: string): P
 
 function holdsDrains(status: KubernetesStatus): boolean {
   return status.connected && status.holdsDrains === true;
-}
-
-function olderLeader(flag: string): OperatingError {
-  return new OperatingError({
-    code: 'version-too-old',
-    message: `connected, but the leader runs an older version that ignores ${flag}`,
-    hint: 'upgrade all members, then connect again',
-  });
 }
 
 function isRunning(status: KubernetesStatus): boolean {

@@ -86,6 +86,7 @@ function addJoin(local: Command, context: Context, done: Done): void {
     .requiredOption('--ca-hash <hash>', 'sha256:HEX of the cluster’s CA, as init printed it')
     .option('--port <port>', 'frontend port to serve on 127.0.0.1; repeatable', joined)
     .option('--catch-vip', "also redirect this host's VIP connections to the proxy")
+    .option('--no-catch-vip', 'undo the --catch-vip of an earlier join')
     .action(
       done(async (member: string, options: JoinOptions) => {
         const paths = pathsOf(options);
@@ -104,16 +105,21 @@ function addJoin(local: Command, context: Context, done: Done): void {
     );
 }
 
+/** A worker joins again when it gets a new token. The options that it then leaves out are kept. */
 async function settingsOf(
   context: Context,
   member: string,
-  { port = '6443', catchVip, caHash, ...options }: JoinOptions,
+  { port, catchVip, caHash, ...options }: JoinOptions,
 ): Promise<LocalSettings> {
   const { givenToken } = await import('../../prepare/secrets.ts');
   const token = await givenToken(context, options, 'local');
   if (token === null) {
     throw new UsageError('a token is needed: --token, --token-file or HOLDFAST_TOKEN');
   }
+  const { readSettings } = await import('../../local-proxy/settings.ts');
+  // Joining is also the remedy for a damaged file, so no failure to read it may stop the command.
+  const former = await readSettings(pathsOf(options)).catch(() => null);
+  const ports = port?.split(',').map((each) => portValue('--port', each.trim()));
   return {
     members: [formatEndpoint(endpointValue('the member', member, DEFAULT_GRPC_PORT))],
     token,
@@ -123,8 +129,8 @@ async function settingsOf(
       /^sha256:[0-9a-f]{64}$/,
       'sha256: and 64 hexadecimal digits',
     ),
-    ports: [...new Set(port.split(',').map((each) => portValue('--port', each.trim())))],
-    catchVip: catchVip === true,
+    ports: [...new Set(ports ?? former?.ports ?? [6443])],
+    catchVip: catchVip ?? former?.catchVip ?? false,
   };
 }
 

@@ -21,6 +21,7 @@ export interface ActiveConnection extends KubernetesConnection {
    * undo any change that a command makes to the connection.
    */
   readonly isOfChart: boolean;
+  readonly hasPools: boolean;
   /** The Services that have VIPs. */
   readonly served: readonly { readonly key: string; readonly uid: string }[];
 }
@@ -36,13 +37,14 @@ export async function clusterIdOf(agent: Operations): Promise<string> {
  * voter's.
  */
 export async function activeConnection(agent: Operations): Promise<ActiveConnection | null> {
-  const { kubernetes, services } = decodeState((await agent.saveSnapshot()).state);
+  const { kubernetes, services, spec } = decodeState((await agent.saveSnapshot()).state);
   if (kubernetes === undefined) return null;
   const { vips = [] } = services?.findings?.vipServices ?? {};
   return {
     ...kubernetes,
     clusterId: await clusterIdOf(agent),
     isOfChart: kubernetes.tokenHash === systemCrypto().sha256Hex(projectedTokenMark),
+    hasPools: (spec.pools ?? []).length > 0,
     served: [...(services?.allocations.values() ?? []), ...vips].flatMap((vip) => vip.services),
   };
 }
@@ -79,24 +81,28 @@ export async function isSameCluster(
   return [undefined, active.clusterId].includes(await accountOwner(kubeconfig));
 }
 
-/** What the operator should know before a connection with this kubeconfig and class is made. */
-export async function connectWarnings(
+/**
+ * The ways in which a connection with this kubeconfig and class could interrupt clients. The
+ * operator must confirm them.
+ *
+ * `snapshot restore` and `recover` give the Holdfast cluster a new ID, so its own ServiceAccount
+ * then seems to belong to another. That is no risk as long as the kubeconfig names the Kubernetes
+ * cluster to which Holdfast is already connected.
+ */
+export async function connectRisks(
   clusterId: string,
   active: ActiveConnection | null,
   kubeconfig: string,
   next: Pick<KubernetesSettings, 'loadBalancerClass' | 'isDefault'>,
 ): Promise<string[]> {
-  const warnings: string[] = [];
+  const risks: string[] = [];
   const owner = await accountOwner(kubeconfig);
-  if (owner !== undefined && owner !== clusterId) {
-    warnings.push(
-      `${otherOwnerText(kubeconfig)}; that is expected only if this cluster replaces it, ` +
-        'as after a restore',
-    );
-  }
-  if (active === null) return warnings;
-  if (owner === undefined && !(await isSameCluster(active, kubeconfig)))
-    warnings.push(otherClusterText(active, kubeconfig));
+  const isKnown =
+    owner === clusterId || (active !== null && (await isSameCluster(active, kubeconfig)));
+  if (!isKnown && owner !== undefined)
+    risks.push(`${otherOwnerText(kubeconfig)}, and this cluster would take it over`);
+  else if (!isKnown && active !== null) risks.push(otherClusterText(active, kubeconfig));
+  if (active === null) return risks;
   const classes = await listServiceClasses(kubeconfig);
   const dropped = active.served.filter(({ uid }) => {
     const name = classes.get(uid);
@@ -104,10 +110,10 @@ export async function connectWarnings(
   });
   const names = abridged([...new Set(dropped.map(({ key }) => key))].sort(), MAX_NAMED_SERVICES);
   if (names !== '')
-    warnings.push(
-      `these Services lose their VIPs, because their class is no longer served: ${names}`,
+    risks.push(
+      `these Services would lose their VIPs, because their class is no longer served: ${names}`,
     );
-  return warnings;
+  return risks;
 }
 
 export function otherOwner(kubeconfig: string, subject?: string): OperatingError {
@@ -116,7 +122,7 @@ export function otherOwner(kubeconfig: string, subject?: string): OperatingError
     message: `${otherOwnerText(kubeconfig, subject)}; nothing was changed`,
     hint:
       'check its current context; if this cluster replaces that one, first run ' +
-      '`holdfast kubernetes connect`, or after a restore `holdfast kubernetes set`',
+      '`holdfast kubernetes connect --yes`, or after a restore `holdfast kubernetes set`',
   });
 }
 

@@ -24,13 +24,13 @@ import { findKubeconfig } from './kubeconfig.ts';
 import {
   daemonSetPath,
   findDaemonSet,
-  namespaceValue,
   refusalHint,
   refuseOtherCluster,
   refuseOtherSpeakers,
   renewalGrant,
   type SpeakerPlace,
   speakerName,
+  speakerNamespace,
   speakerPods,
   untilRolledOut,
   waitingReason,
@@ -38,8 +38,8 @@ import {
 import { joinSecretKey, joinSecretOf } from './speaker-values.ts';
 
 export async function removeSpeakers(context: Context, options: SpeakerPlace): Promise<ExitCode> {
-  const namespace = namespaceValue(options.namespace);
   const timeoutMs = durationValue('--timeout', options.timeout);
+  const namespace = await speakerNamespace(context, options);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   const removed = await withKubeconfig(kubeconfig, 'remove the speakers', async (api) => {
     await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));

@@ -4,10 +4,10 @@ import type { CoreV1Event, V1DaemonSet, V1Pod, V1Secret } from '@kubernetes/clie
 import { type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { printable } from '../../base/words.ts';
-import type { Context, OutputOptions } from '../../cli-common/context.ts';
+import { type Context, type OutputOptions, withAgent } from '../../cli-common/context.ts';
 import { matchingValue } from '../../cli-common/values.ts';
 import type { Operations } from '../../cluster/operations.ts';
-import type { SecretName } from '../../cluster/state/invitation.ts';
+import { isInvitation, type SecretName, secretOf } from '../../cluster/state/invitation.ts';
 import { type AccountObject, accountOf, clusterIdKey } from '../../services/controller/account.ts';
 import { type Api, ApiError } from '../../services/controller/client.ts';
 import { mirror } from '../../services/controller/reflector.ts';
@@ -22,7 +22,7 @@ import {
 import { joinSecretOf } from './speaker-values.ts';
 
 export interface SpeakerPlace extends OutputOptions {
-  readonly namespace: string;
+  readonly namespace?: string;
   readonly kubeconfig?: string;
   readonly yes?: boolean;
   readonly timeout: string;
@@ -42,8 +42,16 @@ const retriedKey = 'holdfast.io/retried-at';
 const POLL_MS: Millis = 1_000;
 const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 
-export function namespaceValue(text: string): string {
+function namespaceValue(text: string): string {
   return matchingValue('--namespace', text, namespacePattern, 'a namespace name');
+}
+
+/** Without `--namespace`, this is where the last `add-speakers` has put the pods. */
+export async function speakerNamespace(context: Context, options: SpeakerPlace): Promise<string> {
+  if (options.namespace !== undefined) return namespaceValue(options.namespace);
+  const tokens = await withAgent(context, options, (agent) => agent.listTokens());
+  const newest = tokens.findLast(isInvitation);
+  return (newest && secretOf(newest)?.namespace) ?? 'holdfast-system';
 }
 
 export function daemonSetPath(namespace: string): string {

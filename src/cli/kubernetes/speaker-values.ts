@@ -4,8 +4,10 @@
  */
 import type { V1Container, V1DaemonSet } from '@kubernetes/client-node';
 import { UsageError } from '../../cli-common/usage.ts';
+import { checkedValues } from '../manifest/documents.ts';
 import { agentConfigKey } from '../manifest/installation.ts';
 import { agentContainer, wiping } from '../manifest/resources.ts';
+import { isMapping } from '../manifest/template.ts';
 import { type Values, valuesSchema } from '../manifest/values.ts';
 
 /**
@@ -24,13 +26,46 @@ export function isWiping(daemonSet: V1DaemonSet | null): boolean {
   return containerOf(daemonSet)?.command?.[0] === wiping.container.command[0];
 }
 
-export function runningValues(daemonSet: V1DaemonSet): Values {
+/**
+ * The values of the running speakers, with the changes of a values file.
+ *
+ * @param changes the file's content; undefined without a file
+ */
+export function changedValues(daemonSet: V1DaemonSet, changes: unknown): Values {
+  const running = runningValues(daemonSet);
+  if (changes !== undefined)
+    return checkedValues(overlaid(running, changes, valuesSchema.parse({})), '--values');
+  if (running !== undefined) return running;
+  throw new UsageError(
+    "the running speakers have settings that the chart's values cannot express; pass --values",
+  );
+}
+
+/**
+ * Replaces each value that `changes` names. A value that is a mapping is replaced whole: merging a
+ * new `speakers.nodeSelector` into the old one would select too few nodes. The exception is
+ * `agentConfig`, whose keys are settings of their own. A blank value gets its default again.
+ *
+ * @param defaults tells a group of values, which has keys here, from a single value; null within
+ *   `agentConfig`
+ */
+function overlaid(running: unknown, changes: unknown, defaults: unknown): unknown {
+  const isGroup = defaults === null || (isMapping(defaults) && Object.keys(defaults).length > 0);
+  if (!isGroup || !isMapping(running) || !isMapping(changes)) return changes;
+  const changed = Object.entries(changes).map(([key, child]) => {
+    const own = isMapping(defaults) && key !== 'agentConfig' ? defaults[key] : null;
+    return [key, overlaid(running[key], child, own)] as const;
+  });
+  const entries = Object.entries({ ...running, ...Object.fromEntries(changed) });
+  return Object.fromEntries(entries.filter(([, child]) => child !== null));
+}
+
+/** Undefined if the DaemonSet has been edited in a way that no values express. */
+function runningValues(daemonSet: V1DaemonSet): Values | undefined {
   try {
     return valuesSchema.parse(uncheckedValues(daemonSet));
   } catch {
-    throw new UsageError(
-      "the running speakers have settings that the chart's values cannot express; pass --values",
-    );
+    return undefined;
   }
 }
 
@@ -46,6 +81,7 @@ function uncheckedValues(daemonSet: V1DaemonSet): object {
     container?.env?.find((it) => it.name === name)?.value;
   const { [agentConfigKey]: agentConfig = '{}', ...podAnnotations } = metadata?.annotations ?? {};
   const address = flagOf(container, 'http-listen')?.replace(/:\d+$/, '') ?? '127.0.0.1';
+  const { requests: { cpu, memory, ...requests } = {}, ...resources } = container?.resources ?? {};
   return {
     image: { pullPolicy: container?.imagePullPolicy, pullSecrets: pod?.imagePullSecrets },
     voters: { nodeLabel: flagOf(container, 'voter-selector') },
@@ -71,7 +107,8 @@ function uncheckedValues(daemonSet: V1DaemonSet): object {
     podAnnotations,
     podSecurityContext: pod?.securityContext,
     securityContext: container?.securityContext,
-    resources: container?.resources,
+    requests: { cpu, memory },
+    resources: { ...resources, ...(Object.keys(requests).length > 0 && { requests }) },
   };
 }
 

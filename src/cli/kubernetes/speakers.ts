@@ -29,17 +29,17 @@ import { findKubeconfig } from './kubeconfig.ts';
 import {
   find,
   findDaemonSet,
-  namespaceValue,
   refusalHint,
   refuseOtherCluster,
   refuseOtherSpeakers,
   renewalGrant,
   type SpeakerPlace,
   speakerName,
+  speakerNamespace,
   untilRolledOut,
   waitingReason,
 } from './speaker-objects.ts';
-import { isWiping, runningValues } from './speaker-values.ts';
+import { changedValues, isWiping } from './speaker-values.ts';
 
 export interface SpeakerOptions extends SpeakerPlace {
   readonly image?: string;
@@ -74,9 +74,9 @@ export function imageOf(
 
 export async function addSpeakers(context: Context, options: SpeakerOptions): Promise<ExitCode> {
   if (options.image !== undefined) imageValues(options.image);
-  const { values: fromFile, hasRepository } = await readValuesFile(options.values);
-  const namespace = namespaceValue(options.namespace);
+  const file = await readValuesFile(options.values);
   const timeoutMs = durationValue('--timeout', options.timeout);
+  const namespace = await speakerNamespace(context, options);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   return withKubeconfig(kubeconfig, 'add the speakers', async (api): Promise<ExitCode> => {
     const [running, given, tokenExpires] = await withAgent(context, options, async (agent) => {
@@ -84,8 +84,7 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
       const running = await findDaemonSet(api, namespace);
       if (running !== null) await refuseOtherSpeakers(agent, api, kubeconfig, running);
       if (isWiping(running)) throw beingRemoved();
-      const given =
-        running === null || options.values !== undefined ? fromFile : runningValues(running);
+      const given = running === null ? file.values : changedValues(running, file.document);
       const secret = { namespace, name: given.speakers.joinSecret };
       await prepareNamespace(api, namespace, options.yes === true);
       for (const object of renewalGrant(secret)) await apply(api, object);
@@ -95,7 +94,7 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
       ...given,
       enabled: true,
       wipe: false,
-      image: { ...given.image, ...imageOf(options.image, hasRepository, running) },
+      image: { ...given.image, ...imageOf(options.image, file.hasRepository, running) },
       voters: { ...given.voters, enabled: false },
       speakers: { ...given.speakers, enabled: true },
     };

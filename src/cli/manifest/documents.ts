@@ -31,12 +31,15 @@ export interface ValuesFile {
   /** The file's values, completed with the defaults. */
   readonly values: Values;
   readonly hasRepository: boolean;
+  /** The file as it is written, in which a blank value is null. Undefined without a file. */
+  readonly document: unknown;
 }
 
 export async function readValuesFile(file?: string): Promise<ValuesFile> {
-  const document = file === undefined ? {} : await readDocument(file);
-  const values = checked(document, `${file}`);
-  return { values, hasRepository: (document as Partial<Values>).image?.repository !== undefined };
+  const document = file === undefined ? undefined : await readDocument(file);
+  const values = checkedValues(document === undefined ? {} : document, `${file}`);
+  const { image } = withoutBlanks(document ?? {}) as Partial<Values>;
+  return { values, hasRepository: image?.repository !== undefined, document };
 }
 
 /** The values of an optional file, with the defaults. `addressRange` takes precedence. */
@@ -44,14 +47,14 @@ export async function readValues(file?: string, addressRange?: string): Promise<
   const { values } = await readValuesFile(file);
   return addressRange === undefined
     ? values
-    : checked({ ...values, addressRange }, '--address-range');
+    : checkedValues({ ...values, addressRange }, '--address-range');
 }
 
 async function readDocument(file: string): Promise<unknown> {
   const parsed = await readYamlFile(file).catch((error: Error) => {
     throw new UsageError(`cannot read ${file}: ${error.message}`);
   });
-  if (parsed.ok) return withoutBlanks(parsed.value);
+  if (parsed.ok) return parsed.value;
   if (parsed.mistakes[0]?.isEmpty) return {};
   throw new UsageError(`${file}: ${parsed.mistakes.map(mistakeText).join('; ')}`);
 }
@@ -66,8 +69,9 @@ function withoutBlanks(node: unknown, defaults: unknown = valuesSchema.parse({})
   );
 }
 
-function checked(document: unknown, source: string): Values {
-  const { data, error } = valuesSchema.safeParse(document);
+/** @throws UsageError that names `source` and each mistake */
+export function checkedValues(document: unknown, source: string): Values {
+  const { data, error } = valuesSchema.safeParse(withoutBlanks(document));
   const mistakes =
     data === undefined
       ? error.issues.map(({ path, message }) =>

@@ -33,6 +33,7 @@ import {
   not,
   or,
   ranges,
+  runsCilium,
   text,
   value,
   when,
@@ -254,7 +255,10 @@ function daemonSet(role: Role, flags: readonly unknown[]): object {
 }
 
 function voters(): readonly object[] {
-  const marksDeadPods = value('services.markDeadPods');
+  // Steering around a dead node has no effect on Cilium, so `auto` marks the node's pods there.
+  const marks = value('services.markDeadPods');
+  const needsMarks = and(value('services.avoidDeadNodes'), runsCilium);
+  const marksDeadPods = choose(differs(marks, 'auto'), marks, needsMarks);
   const passwords = value('bgp.passwordSecrets');
   const always = controllerRules({});
   const clusterRules = controllerRules({ marksDeadPods: true }).map((rule) =>

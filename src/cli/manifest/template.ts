@@ -65,6 +65,17 @@ export function lacksAnnotation(daemonSet: string, key: string): Expression {
 }
 
 /**
+ * Whether the cluster runs Cilium. Either sign can be missing: Cilium's API appears only when its
+ * operator has started, and Argo CD tells Helm the cluster's APIs but lets it look up no object.
+ * False wherever the chart is rendered without a cluster.
+ */
+export const runsCilium = new Expression(
+  '(or (.Capabilities.APIVersions.Has "cilium.io/v2") ' +
+    '(not (empty (lookup "v1" "ConfigMap" "kube-system" "cilium-config"))))',
+  () => false,
+);
+
+/**
  * The expression for one of the chart's values. Its Go template has the value's default as a
  * fallback, although values.yaml has it too. The key can be missing for two reasons: Helm removes a
  * key that the user leaves blank, and `--reuse-values` omits the keys that the previous chart did

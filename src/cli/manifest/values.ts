@@ -118,7 +118,12 @@ export const valuesSchema = z.strictObject({
     loadBalancerClass: string(/^[\w./-]+$/, 'holdfast', 'The class of the Services to serve.'),
     classOnly: flag(false, 'Leave Services without a class to another load balancer.'),
     avoidDeadNodes: flag(true, 'Keep new connections away from the pods of a dead node.'),
-    markDeadPods: flag(false, 'Mark the pods of a dead node as not ready before Kubernetes does.'),
+    markDeadPods: z
+      .union([z.boolean(), z.literal('auto')])
+      .default('auto')
+      .describe(
+        'Mark the pods of a dead node as not ready before Kubernetes does. `auto`: where Cilium runs.',
+      ),
   }),
   bgp: group({
     passwordSecrets: z

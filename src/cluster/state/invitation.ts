@@ -31,6 +31,12 @@ export function isInvitation({ description }: Pick<JoinToken, 'description'>): b
   return description.startsWith(prefix);
 }
 
+/** The Secret that a token's description names. */
+export function secretOf({ description }: Pick<JoinToken, 'description'>): SecretName | undefined {
+  const [, namespace, name] = withSecret.exec(description) ?? [];
+  return namespace === undefined || name === undefined ? undefined : { namespace, name };
+}
+
 /**
  * The Secret that holds the newest token, and when to replace that token. A revoked token is
  * replaced at once.
@@ -39,8 +45,8 @@ export function invitationOf({
   tokens,
 }: Pick<ClusterState, 'tokens'>): (SecretName & { readonly renewAtWallMs: number }) | undefined {
   const newest = tokens.findLast(isInvitation);
-  const [, namespace, name] = withSecret.exec(newest?.description ?? '') ?? [];
-  if (newest === undefined || namespace === undefined || name === undefined) return undefined;
+  const secret = newest && secretOf(newest);
+  if (newest === undefined || secret === undefined) return undefined;
   const createdWallMs = newest.expiresWallMs - tokenTtlMs.high;
-  return { namespace, name, renewAtWallMs: newest.revoked ? 0 : createdWallMs + RENEW_AFTER_MS };
+  return { ...secret, renewAtWallMs: newest.revoked ? 0 : createdWallMs + RENEW_AFTER_MS };
 }

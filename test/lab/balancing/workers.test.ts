@@ -211,4 +211,12 @@ scenario('a worker token permits nothing else', async (scene) => {
   );
   const { error } = await client.fetch('line://127.0.0.1:6443/whoami');
   assert.equal(error, null, 'it serves what it knows');
+
+  const renewed = joinArgs(scene, (await newToken(scene)).token);
+  for (const [flags, catchesVip] of [
+    [['--catch-vip'], true],
+    [[], true],
+    [['--no-catch-vip'], false],
+  ] as const)
+    assert.partialDeepStrictEqual(await client.json([...renewed, ...flags]), { catchesVip });
 });

@@ -82,9 +82,13 @@ test('a narrower class names the Services that lose their VIPs, and corrects the
   assert.equal(declined.code, 1);
   const renamed = await onTerminal(n1, 'connect --class other', '');
   assert.match(renamed.stdout, /VIPs.*: default\/classed\s.*nothing was changed/s);
+  const unasked = await n1.cli(argsOf('set --class-only'));
+  assert.match(unasked.stderr, /VIPs.*: default\/plain; nothing was changed.*--yes/s);
+  assert.equal(unasked.code, 1);
+  assert.partialDeepStrictEqual(await n1.json(['kubernetes', 'status']), { isDefault: true });
   await untilHeldBy('n1', 'n1');
 
-  const scripted = await n1.cli(argsOf('set --class-only'));
+  const scripted = await n1.cli(argsOf('set --class-only --yes'));
   assert.match(scripted.stderr, /^warning: .*VIPs.*: default\/plain\n$/);
   assert.equal(scripted.code, 0);
   await untilCondition('plain', 'Announced', /^False OtherClass/);
@@ -149,15 +153,18 @@ async function addOldSpeakers(): Promise<void> {
   await addSpeakers(`-f ${valuesFile(values)}`, await buildRelease(releases[5]));
 }
 
-test('add-speakers without a file keeps the values of the speakers of 0.6.0', async () => {
+test('add-speakers keeps the values that it is not given, also those of 0.6.0', async () => {
   await addOldSpeakers();
   const upgraded = await addSpeakers('');
   assert.equal(upgraded?.template.spec?.containers[0]?.image, `registry.example/lb:${version}`);
   assert.deepEqual(upgraded, await addSpeakers(`-f ${valuesFile(values)}`));
   assert.deepEqual(upgraded, await addSpeakers('--image registry.example/lb'));
 
-  const reset = await addSpeakers(`-f ${valuesFile({})}`);
-  assert.equal(reset?.template.spec?.imagePullSecrets, undefined);
+  assert.deepEqual(upgraded, await addSpeakers(`-f ${valuesFile({})}`));
+
+  const reset = await addSpeakers(`-f ${valuesFile({ image: { pullSecrets: null } })}`);
+  const { imagePullSecrets, ...others } = upgraded?.template.spec ?? {};
+  assert.deepEqual(reset?.template.spec, others);
   assert.deepEqual(await addSpeakers(''), reset);
 });
 
@@ -215,8 +222,10 @@ test('add-speakers does not interrupt a removal', async () => {
   await addSpeakers('');
 });
 
-test('a script can connect a new Holdfast cluster in place of the former one', async () => {
-  const { code, stderr } = await n2.cli(argsOf('connect --class-only'));
+test('with --yes, a new Holdfast cluster connects in place of the former one', async () => {
+  const unasked = await n2.cli(argsOf('connect --class-only'));
+  assert.match(unasked.stderr, /another Holdfast cluster.*nothing was changed.*--yes/s);
+  const { code, stderr } = await n2.cli(argsOf('connect --class-only --yes'));
   assert.match(stderr, /^warning: .*another Holdfast cluster/);
   assert.equal(code, 0);
   assert.match((await n2.cli(argsOf(`add-speakers ${briefly}`))).stderr, /not all speakers/);

@@ -46,7 +46,7 @@ test('connect and add-speakers', async (t) => {
     assert.match(stderr, /the pool default has other addresses/);
   });
 
-  await t.test('set changes one option, and connect says what it drops', async () => {
+  await t.test('set and connect change only the options that they are given', async () => {
     const options = async (): Promise<unknown> => {
       const status = (await n1.json(['kubernetes', 'status'])) as ConnectedStatus;
       return [status.isDefault, status.marksDeadPods, status.avoidsDeadNodes];
@@ -57,10 +57,21 @@ test('connect and add-speakers', async (t) => {
     assert.deepEqual(await options(), [false, false, false]);
     assert.deepEqual([(await run('set')).code, await options()], [0, [false, false, false]]);
 
-    const { code, stderr } = await run('connect --class-only');
-    assert.match(stderr, /^warning: this drops --no-avoid-dead-nodes of .*kubernetes set/);
-    assert.deepEqual([code, await options()], [0, [false, false, true]]);
+    const { code, stderr } = await run('connect --crds');
+    assert.deepEqual([code, stderr, await options()], [0, '', [false, false, false]]);
+    assert.equal((await run('connect --avoid-dead-nodes')).code, 0);
+    assert.deepEqual(await options(), [false, false, true]);
   });
+
+  await t.test(
+    "a pool is offered to another load balancer's Services only with --yes",
+    async () => {
+      const { code, stderr } = await run('set --no-class-only');
+      assert.match(stderr, /MetalLB .*nothing was changed.*--yes/s);
+      assert.equal(code, 1);
+      assert.partialDeepStrictEqual(await n1.json(['kubernetes', 'status']), { isDefault: false });
+    },
+  );
 
   await t.test("another cluster's kubeconfig gets no token, and changes nothing", async () => {
     const other = await KubeApi.start(lab.client);
@@ -94,11 +105,16 @@ test('connect and add-speakers', async (t) => {
     assert.equal(await level(), 'privileged');
   });
 
+  await t.test('the speakers stay in their namespace unless another is named', async () => {
+    assert.match((await run(addSpeakers)).stderr, /kubectl -n shop logs/);
+    assert.match((await run('remove-speakers')).stderr, /--yes/);
+  });
+
   await t.test(
     'pods that do not start are a failure, and a Helm release is left alone',
     async () => {
       // No controller manager runs here.
-      const { code, stderr } = await run(addSpeakers);
+      const { code, stderr } = await run(`${addSpeakers} -n holdfast-system`);
       assert.match(stderr, /not all speakers are ready.*kubectl -n holdfast-system logs/);
       assert.equal(code, 1);
       const path = '/apis/apps/v1/namespaces/holdfast-system/daemonsets/holdfast-speaker';
@@ -121,4 +137,34 @@ test('connect and add-speakers', async (t) => {
     assert.equal(code, 0, stderr);
     assert.doesNotMatch(await n1.must(['status']), /controller is failing/);
   });
+
+  await t.test(
+    'where Cilium runs, a first connect marks dead pods unless told not to',
+    async () => {
+      const marksAfter = async (line: string): Promise<unknown> => {
+        const { code, stdout, stderr } = await run(line);
+        assert.equal(code, 0, stderr);
+        const { marksDeadPods } = (await n1.json(['kubernetes', 'status'])) as ConnectedStatus;
+        const role = await api.call(
+          'GET',
+          '/apis/rbac.authorization.k8s.io/v1/clusterroles/holdfast',
+        );
+        assert.equal(JSON.stringify(role).includes('pods/status'), marksDeadPods);
+        return [marksDeadPods, stdout.includes('Cilium runs here')];
+      };
+      const afresh = async (line: string): Promise<unknown> => {
+        assert.equal((await run('disconnect --yes')).code, 0);
+        return marksAfter(line);
+      };
+      const config = { metadata: { name: 'cilium-config' } };
+      await api.call('POST', '/api/v1/namespaces/shop/configmaps', config);
+      assert.deepEqual(await afresh('connect'), [false, false], "a tenant's ConfigMap");
+
+      await api.call('POST', '/api/v1/namespaces/kube-system/configmaps', config);
+      assert.deepEqual(await afresh('connect'), [true, true]);
+      assert.match((await run('connect --dry-run')).stdout, /pods\/status/);
+      assert.deepEqual(await afresh('connect --no-mark-dead-pods'), [false, false]);
+      assert.deepEqual(await marksAfter('connect'), [false, false]);
+    },
+  );
 });

@@ -271,7 +271,7 @@ test('one setting turns it off', async () => {
 
 test('with --mark-dead-pods, idle connections to the dead pods are reset', async () => {
   await roles();
-  await connect('--mark-dead-pods');
+  await connect('--avoid-dead-nodes', '--mark-dead-pods');
   const [leader, dead, other] = await roles();
   // Only a live holder can reset the connections that pass through it.
   await leader.must(['member', 'drain', dead.name]);
@@ -308,7 +308,7 @@ test('with --mark-dead-pods, idle connections to the dead pods are reset', async
 
 test('a stopped agent behind a filtered kubelet port triggers nothing, also with marks', async () => {
   await roles();
-  await connect('--mark-dead-pods');
+  await connect('--avoid-dead-nodes', '--mark-dead-pods');
   const [leader, stopped, other] = await roles();
   const client = clientIn(other);
   await client.echo();

@@ -225,6 +225,7 @@ test('connect and the chart recognize LB-IPAM', async () => {
     },
   );
   assert.doesNotMatch(await chartNotes(), /WARNING/);
+  assert.match(await chartNotes(), /Cilium runs here, so services.markDeadPods is on/);
 
   const data = { 'default-lb-service-ipam': 'lbipam' };
   await cluster.api.call('PATCH', `${system}/configmaps/cilium-config`, { data });

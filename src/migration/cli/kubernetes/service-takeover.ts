@@ -15,6 +15,7 @@ import type { PoolSpec, Spec } from '../../../cluster/spec/spec.ts';
 import type { ServiceVipStatus } from '../../../cluster/status/document.ts';
 import { createAddressTable } from '../../../linux/netlink/address-table.ts';
 import { hostLinks, vipAnswers } from '../../../prepare/host.ts';
+import { runsCilium } from '../../../services/controller/cilium-presence.ts';
 import { createAccount } from '../../../services/controller/setup.ts';
 import { placeVip } from '../../../vip/interface-choice.ts';
 import type { VipPlacement } from '../../../vip/ports.ts';
@@ -106,11 +107,11 @@ export async function checkServices(
   );
   if (ignored === undefined) return;
   const option = ignored.loadBalancerClass
-    ? `with --class ${ignored.loadBalancerClass}`
-    : 'without --class-only';
+    ? `--class ${ignored.loadBalancerClass}`
+    : '--no-class-only';
   throw refusal(
     `Holdfast does not serve the class of the Service ${ignored.key}`,
-    `run \`holdfast kubernetes connect\` ${option}`,
+    `run \`holdfast kubernetes set ${option} --yes\``,
   );
 }
 
@@ -123,13 +124,16 @@ export async function adoptServices(deps: MigrationDeps, move: ServiceMove): Pro
   );
   if (!(await agent.kubernetesStatus()).connected) {
     const { cluster } = await agent.status({ linearizable: false });
+    const marksDeadPods = await runsCilium(move.kubeconfig);
+    if (marksDeadPods) printLine('Cilium runs here, so --mark-dead-pods is on');
     // `addsBackends` would make the API servers that Kubernetes lists into backends of the API
     // frontend. It is turned off, because new backends could change that frontend's data path.
     await agent.connectKubernetes({
-      ...(await createAccount(move.kubeconfig, cluster.id)),
+      ...(await createAccount(move.kubeconfig, cluster.id, { marksDeadPods })),
       loadBalancerClass,
       isDefault,
       addsBackends: false,
+      marksDeadPods,
     });
   }
   await waitForServices(deps, move, 'adopted', () => true);
