@@ -53,6 +53,8 @@ function withLaterShapes(random: Prng, scenario: Scenario): Scenario {
     withHungHost,
     withStaleAnnouncement,
     withFailingServer,
+    withHistory,
+    withLoad,
   ];
   return shapes.reduce((it, shape) => shape(random, it), scenario);
 }
@@ -211,6 +213,23 @@ function serverFaultOf(random: Prng, configuration: Configuration): Fault {
     return { kind: 'no-forwarding', host: 'holder', overlaps: false };
   const kind = pick(random, ['no-forwarding', 'no-forwarding', 'dead-pod'] as const);
   return { kind, host: pick(random, pods), overlaps: false };
+}
+
+/** n1 has run `init`, so only its uncompacted log starts from a snapshot with a spec. */
+function withHistory(random: Prng, scenario: Scenario): Scenario {
+  if (random() >= 0.5 || scenario.configuration.controlPlane === null) return scenario;
+  const history = pick(random, ['uncompacted', 'uncompacted', 'compacted'] as const);
+  const host = history === 'compacted' ? targetOf(random, scenario.configuration) : 'n1';
+  const configuration = { ...scenario.configuration, history };
+  return withLateStep({ ...scenario, configuration }, { kind: 'restart-agent', host });
+}
+
+/** The VIP leaves a busy holder, and returns with the connections that have begun meanwhile. */
+function withLoad(random: Prng, scenario: Scenario): Scenario {
+  const [first] = scenario.configuration.services;
+  if (random() >= 0.15 || first?.protocols.includes('tcp') !== true) return scenario;
+  const restart = { kind: 'restart-agent', host: 'holder' } as const;
+  return withLateStep(scenario, { kind: 'closed-connections', host: 'holder' }, restart, restart);
 }
 
 /** A turn request stays last. */

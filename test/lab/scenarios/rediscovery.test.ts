@@ -4,8 +4,13 @@ import { after, test } from 'node:test';
 import { releases } from '../harness/released-build.ts';
 import { generate } from './generate.ts';
 import { Lane } from './lane.ts';
+import type { Violation } from './rules.ts';
 
-const lane = new Lane(releases.find(({ version }) => version === '0.5.0') ?? assert.fail());
+function laneOf(release: string): Lane {
+  return new Lane(releases.find(({ version }) => version === release) ?? assert.fail(release));
+}
+
+const lane = laneOf('0.5.0');
 after(() => lane[Symbol.asyncDispose]());
 
 const knownFaults = [
@@ -42,9 +47,7 @@ for (const { seed, fault, finding } of knownFaults) {
 
 test('a pulled cable finds in 0.8.0: a redirected connection outlives the fault', async () => {
   await lane[Symbol.asyncDispose]();
-  await using newer = new Lane(
-    releases.find(({ version }) => version === '0.8.0') ?? assert.fail(),
-  );
+  await using newer = laneOf('0.8.0');
   const scenario = generate(55);
   const { hosts, clientNode } = scenario.configuration;
   const victim = hosts.findLast((it) => it.isNode && it.role !== null && it.name !== clientNode);
@@ -55,9 +58,7 @@ test('a pulled cable finds in 0.8.0: a redirected connection outlives the fault'
 });
 
 test('a read-only disk finds in 0.8.0: the VIP is down after a yes from can-stop', async () => {
-  await using newer = new Lane(
-    releases.find(({ version }) => version === '0.8.0') ?? assert.fail(),
-  );
+  await using newer = laneOf('0.8.0');
   const scenario = generate(28);
   const steps = [
     { kind: 'read-only-disk', host: 'follower', overlaps: true },
@@ -72,9 +73,7 @@ test('a read-only disk finds in 0.8.0: the VIP is down after a yes from can-stop
 });
 
 test('a quick reboot finds in 0.10.0: idle connections hang', async () => {
-  await using newer = new Lane(
-    releases.find(({ version }) => version === '0.10.0') ?? assert.fail(),
-  );
+  await using newer = laneOf('0.10.0');
   const steps = [{ kind: 'quick-reboot', host: 'holder', overlaps: false }] as const;
   const { findings, error, timeline } = await newer.play({
     ...generate(891),
@@ -86,9 +85,7 @@ test('a quick reboot finds in 0.10.0: idle connections hang', async () => {
 });
 
 test('a stopped agent finds in 0.12.0: its unready server keeps getting connections', async () => {
-  await using newer = new Lane(
-    releases.find(({ version }) => version === '0.12.0') ?? assert.fail(),
-  );
+  await using newer = laneOf('0.12.0');
   const steps = [
     { kind: 'stopped-agent', host: 'follower', overlaps: true },
     { kind: 'unready-backend', host: 'same-host', overlaps: false },
@@ -101,4 +98,32 @@ test('a stopped agent finds in 0.12.0: its unready server keeps getting connecti
     /^13 client \w+ tcp fd77::100 still fails .* of stopped-agent (n\d) and unready-backend \1$/m,
     timeline,
   );
+});
+
+for (const history of ['uncompacted', 'compacted'] as const) {
+  test(`an edited spec (${history}) finds in 0.13.0: a restart hangs watches`, async () => {
+    await using newer = laneOf('0.13.0');
+    const scenario = generate(28);
+    const { findings, error, timeline } = await newer.play({
+      ...scenario,
+      network: 'plain',
+      configuration: { ...scenario.configuration, history },
+      steps: [{ kind: 'restart-agent', host: 'n1' }],
+    });
+    assert.equal(error, null);
+    const isLost = ({ rule, client, server }: Violation): boolean =>
+      rule === 3 && client?.service === null && server === 'n1';
+    assert.ok(findings.some(isLost), timeline);
+  });
+}
+
+test('a large conntrack table finds in 0.13.0: a VIP that returns resets connections', async () => {
+  await using newer = laneOf('0.13.0');
+  const scenario = generate(16_487);
+  const steps = scenario.steps.slice(-3);
+  assert.equal(steps[0]?.kind, 'closed-connections');
+  const { findings, error, timeline } = await newer.play({ ...scenario, steps });
+  assert.equal(error, null);
+  const isReset = (it: Violation): boolean => it.rule === 3 && it.error === 'ECONNRESET';
+  assert.ok(findings.some(isReset), timeline);
 });

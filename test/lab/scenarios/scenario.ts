@@ -51,6 +51,11 @@ export interface Configuration {
   readonly secondLink?: 'with-addresses' | 'without-addresses';
   /** The hosts have the sysctls of kube-proxy's `strictARP`. */
   readonly strictArp?: true;
+  /**
+   * The spec is edited after `init`, so a restarted agent's snapshot has an outdated frontend.
+   * With `compacted`, that snapshot comes from a compaction of the log, and otherwise from `init`.
+   */
+  readonly history?: 'uncompacted' | 'compacted';
   readonly services: readonly ServicePlan[];
   /** The Node of the clients on a node and in a pod. */
   readonly clientNode: string;
@@ -77,6 +82,8 @@ export type Operation =
   | { readonly kind: 'silence'; readonly host: Target; readonly forMs: number }
   /** As from a resumed guest: for each VIP, a member that does not hold it announces it once. */
   | { readonly kind: 'stale-announcement' }
+  /** The host gets as many conntrack entries as a busy first Service would have left there. */
+  | { readonly kind: 'closed-connections'; readonly host: Target }
   /** The cluster starts on the latest release. */
   | { readonly kind: 'upgrade' }
   | { readonly kind: 'scale'; readonly service: string; readonly pods: readonly string[] }
@@ -195,7 +202,7 @@ export function describeStep(step: Step): string {
 
 export function describeScenario({ seed, network, configuration, steps }: Scenario): string {
   const { hosts, controlPlane, proxyMode, onQuorumLoss, probe, services } = configuration;
-  const { timing = 'steady', secondLink, strictArp } = configuration;
+  const { timing = 'steady', secondLink, strictArp, history } = configuration;
   const roles = hosts.map(
     ({ name, role, isNode }) => `${name} ${role ?? 'no member'}${isNode ? '' : ' (no Node)'}`,
   );
@@ -205,6 +212,7 @@ export function describeScenario({ seed, network, configuration, steps }: Scenar
     `control-plane VIP: ${controlPlane === null ? 'none' : controlPlaneVips[controlPlane]}`,
     `pool: onQuorumLoss ${onQuorumLoss}, probe ${probe}`,
     `second link: ${secondLink ?? 'none'}; strict ARP: ${strictArp === true}`,
+    `history of the spec: ${history ?? 'none'}`,
     ...services.map(
       (it) =>
         `Service ${it.name}: ${it.policy}${it.egress ? ' with egress' : ''}, ` +

@@ -39,6 +39,7 @@ function simplifications({ steps, configuration }: Scenario): Simplification[] {
     (it) => ({ ...it, network: 'plain' }),
     ({ configuration: { timing: _, ...configuration }, ...it }) => ({ ...it, configuration }),
     ({ configuration: { strictArp: _, ...configuration }, ...it }) => ({ ...it, configuration }),
+    ({ configuration: { history: _, ...configuration }, ...it }) => ({ ...it, configuration }),
     withoutSecondLink,
     ...withoutServices,
     configuring(({ services, controlPlane }) => ({

@@ -1,7 +1,8 @@
 /** The machines of a scenario on its network, and what runs on them. */
 
+import { defaultCompactionLimits } from '../../../src/cluster/node/compaction.ts';
 import { withAgentOf } from '../harness/agent-view.ts';
-import { ApiServer } from '../harness/api-server.ts';
+import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import type { Child } from '../harness/children.ts';
 import { until } from '../harness/clock.ts';
@@ -50,6 +51,8 @@ const secondPool = {
 };
 const PATH_MTU = 1_300;
 const LOSS_PERCENT = 1;
+/** The control-plane VIP's port until a scenario with a history edits the spec. */
+const FIRST_PORT = 7_000;
 
 export interface PoolDocument {
   readonly addresses: readonly string[];
@@ -369,17 +372,24 @@ export class Site {
   }
 
   async #formCluster(): Promise<void> {
-    const { hosts, controlPlane, onQuorumLoss, probe, timing } = this.#scenario.configuration;
+    const { hosts, controlPlane, onQuorumLoss, probe, timing, history } =
+      this.#scenario.configuration;
     for (const host of this.lab.hosts) host.agentWrapper = asUnit([host.directory]);
     const first = this.lab.host('n1');
     const address = `${controlPlane === 6 ? `[${first.address6}]` : first.address}:7443`;
     const vips = controlPlane === null ? [] : [controlPlaneVips[controlPlane]];
-    const advertise = ['--advertise', address];
-    const { init } = await Cluster.initialise({ ...this.lab, vips }, first, advertise);
+    const flags = ['--advertise', address, ...(history ? ['--vip-port', `${FIRST_PORT}`] : [])];
+    const { init } = await Cluster.initialise({ ...this.lab, vips }, first, flags);
+    if (history === 'compacted') await compactLog(first);
     this.#joinArgs = [address, '--token', init.token, '--ca-hash', init.caHash];
     const others = hosts.slice(1).filter(({ role }) => role !== null);
     await settleAll(others.map(({ name, role }) => this.join(this.lab.host(name), role)));
-    if (timing !== undefined) await setTiming(first, timing);
+    if (timing !== undefined) await editSpec(first, () => ({ timing }));
+    if (history !== undefined) {
+      await editSpec(first, ({ frontends }) => ({
+        frontends: frontends.map((it) => ({ ...it, port: apiServerPort })),
+      }));
+    }
     await this.editPool(first, () => ({
       ...(this.#hasSecondLink ? secondPool : { addresses: poolRanges }),
       onQuorumLoss,
@@ -388,11 +398,27 @@ export class Site {
   }
 }
 
-function setTiming(on: Host, timing: string): Promise<unknown> {
+interface SpecDocument {
+  readonly timing: string;
+  readonly frontends: readonly object[];
+}
+
+function editSpec(on: Host, edit: (spec: SpecDocument) => Partial<SpecDocument>): Promise<unknown> {
   return withAgentOf(on, async (agent) => {
     const document = await agent.getSpec({ local: false });
-    const edited = { ...document, spec: { ...(document.spec as object), timing } };
+    const spec = document.spec as SpecDocument;
+    const edited = { ...document, spec: { ...spec, ...edit(spec) } };
     return agent.applySpec({ document: edited, dryRun: false, yes: true });
+  });
+}
+
+/** Writes enough entries for a compaction, and leaves the state as it was. */
+function compactLog(on: Host): Promise<void> {
+  const request = { name: on.name, draining: null, address: null, force: false };
+  return withAgentOf(on, async (agent) => {
+    for (let left = defaultCompactionLimits.maxEntries + 1; left >= 0; left--) {
+      await agent.setMember({ ...request, priority: left % 2 });
+    }
   });
 }
 

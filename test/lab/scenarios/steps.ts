@@ -1,6 +1,7 @@
 /** Carries out the operations and faults of a scenario on its site. */
 import { askStatus, withAgentOf } from '../harness/agent-view.ts';
 import { lasting, until } from '../harness/clock.ts';
+import { addClosedConnections } from '../harness/closed-connections.ts';
 import type { Host } from '../harness/host.ts';
 import { unplugSecondLink } from '../harness/second-network.ts';
 import { currentState, type History } from './history.ts';
@@ -16,7 +17,7 @@ import {
 } from './scenario.ts';
 import type { PoolDocument, Site } from './site.ts';
 import { TURN_WITHIN_MS } from './stop-rule.ts';
-import type { Traffic } from './traffic.ts';
+import { SERVICE_PORT, type Traffic } from './traffic.ts';
 
 /** As long as a new pod of its DaemonSet takes. */
 const PROXY_DOWNTIME_MS = 3_000;
@@ -92,6 +93,8 @@ export class Steps {
         return this.#hosts(operation.host).map((host) =>
           on(host, () => this.#site.silence(host, operation.forMs)),
         );
+      case 'closed-connections':
+        return this.#hosts(operation.host).map((host) => on(host, () => this.#load(host)));
       case 'stale-announcement':
         return once(async () => this.#announceStale());
       case 'promote':
@@ -264,6 +267,12 @@ export class Steps {
     await host.stopAgent(STOP_TIMEOUT_MS);
     host.program = this.#program;
     await host.startAgent();
+  }
+
+  async #load({ namespace }: Host): Promise<void> {
+    const [address] = this.#state.services.flatMap(vipsOf);
+    if (address === undefined) throw new Refusal('there is no Service');
+    await addClosedConnections(namespace, { address, port: SERVICE_PORT });
   }
 
   async #repair(host: Host): Promise<void> {

@@ -13,6 +13,8 @@ export const SERVICE_PORT = 80;
 export const ATTEMPT_TIMEOUT_MS = 2_500;
 const RESEND_MS = 1_000;
 const PING_MS = 1_000;
+/** So many connections to the control-plane VIP that nearly always each backend gets some. */
+const WATCHES = 10;
 /** Makes the first segment of a request a full-size one. */
 const padding = 'x'.repeat(2_000);
 
@@ -100,7 +102,9 @@ export class Traffic {
     for (const client of this.#options.clients.filter(({ protocol }) => protocol === 'tcp')) {
       const namespace = this.#options.namespaceOf(client.place);
       if (namespace === null) continue;
-      for (let left = isOutside(client) ? 2 : 1; left > 0; left--) this.#open(client, namespace);
+      const outside = client.service === null ? WATCHES : 2;
+      const count = isOutside(client) ? outside : 1;
+      for (let left = count; left > 0; left--) this.#open(client, namespace);
     }
   }
 

@@ -59,6 +59,12 @@ test('150 seeds cover every network, configuration, client, operation and fault'
       `${it} false`,
     ]),
   );
+  expect(
+    seen((it) => it.configuration.history ?? 'none'),
+    'none',
+    'uncompacted',
+    'compacted',
+  );
   expect(ofServices('policy'), 'Cluster', 'Local', 'spread');
   expect(ofServices('families'), '4', '6', '4,6');
   expect(ofServices('protocols'), 'tcp', 'udp', 'tcp,udp');
@@ -72,6 +78,7 @@ test('150 seeds cover every network, configuration, client, operation and fault'
     ...faultKinds,
     'silence',
     'stale-announcement',
+    'closed-connections',
     ...['drain', 'undrain', 'upgrade', 'restart-agent', 'restart-agents', 'restart-kube-proxy'],
     ...['scale', 'edit-pool', 'set-policy', 'add-port', 'promote', 'rebalance', 'transfer'],
   );
