@@ -22,11 +22,14 @@ interface Series {
   readonly from: Millis;
   /** When the latest probe was sent. */
   readonly to: Millis;
-  /** Whether the port has accepted any of them. */
-  readonly wasOpen: boolean;
 }
 
 export class HangWatch {
+  /**
+   * Whether the agent's port has accepted a probe since it last refused one. This outlasts a pause
+   * in the probing, because a port whose queue has filled meanwhile accepts no further probe.
+   */
+  wasOpen = false;
   readonly #clock: Clock;
   readonly #probe: () => Promise<ProgramAnswer>;
   #probedAt = Number.NEGATIVE_INFINITY;
@@ -36,11 +39,6 @@ export class HangWatch {
   constructor(clock: Clock, probe: () => Promise<ProgramAnswer>) {
     this.#clock = clock;
     this.#probe = probe;
-  }
-
-  /** Whether the agent's port has accepted a probe of the current series. */
-  get wasOpen(): boolean {
-    return this.#unrefused?.wasOpen === true;
   }
 
   /**
@@ -55,9 +53,9 @@ export class HangWatch {
       this.#probedAt = now;
       void this.#probe().then((answer) => {
         const from = this.#unrefused?.from ?? now;
-        const wasOpen = this.wasOpen || answer === 'accepts';
         const rulesOutHang = answer === 'refuses' || answer === 'responds';
-        this.#unrefused = rulesOutHang ? null : { from, to: now, wasOpen };
+        this.#unrefused = rulesOutHang ? null : { from, to: now };
+        if (answer !== 'silent') this.wasOpen = answer === 'accepts';
       });
     }
     return this.#unrefused !== null && this.#unrefused.to - this.#unrefused.from >= forMs;

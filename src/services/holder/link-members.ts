@@ -107,6 +107,11 @@ export class LinkMembers {
   readonly #sources: PingSources;
   /** When {@link readBeacons} last ran. */
   #beaconsReadAt = NEVER;
+  /**
+   * When any member's beacon was first found, which shows that the link carries beacons. A member
+   * that already hung when this agent started has sent none, and counts as quiet from this time.
+   */
+  #firstBeaconAt = NEVER;
   /** When a member was last greeted; see `GREET_EVERY_MS`. */
   #greetedAt = NEVER;
   /** When any member or gateway last answered, which shows that this host's own link works. */
@@ -169,9 +174,9 @@ export class LinkMembers {
    */
   hangsWithoutBeacons(id: NodeId): boolean {
     const { clock, probeAgent } = this.#deps;
-    const { beaconAt = NEVER } = this.#recent(id) ?? {};
-    if (beaconAt === NEVER || !this.macOf(id)) return false;
-    if (clock.now() - beaconAt < AGENT_ABSENCE_MS - HANG_PROBES_MS) return false;
+    const quietSince = Math.max(this.#recent(id)?.beaconAt ?? NEVER, this.#firstBeaconAt);
+    if (quietSince === NEVER || !this.macOf(id)) return false;
+    if (clock.now() - quietSince < AGENT_ABSENCE_MS - HANG_PROBES_MS) return false;
     const watch = this.#hangWatch(id, HANG_PROBES_MS, probeAgent);
     return watch?.hasLasted(HANG_PROBES_MS) === true && watch.wasOpen;
   }
@@ -240,6 +245,7 @@ export class LinkMembers {
         if (count > (peer.beacons.get(mac) ?? count)) {
           this.#hear(peer, mac);
           peer.noteBeacon(mac, this.#beaconsReadAt);
+          if (this.#firstBeaconAt === NEVER) this.#firstBeaconAt = this.#beaconsReadAt;
         }
         peer.beacons.set(mac, count);
       }

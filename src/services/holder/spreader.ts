@@ -420,13 +420,13 @@ export class Spreader {
 
   /**
    * The members whose host hangs. Such a host passes the Service probe, because its kernel accepts
-   * connections for its pods. Only a holder looks, so that the host is not probed by every member.
+   * connections for its pods. Every member looks, because a new holder could not find out in time:
+   * that takes seconds, and is impossible once the hung agent's queue of connections is full.
    */
   #hungIds(others: readonly Member[]): readonly NodeId[] {
-    const held = [...this.#entries].filter(([address]) => this.#deps.holds(address));
-    const links = [...new Set(held.map(([, { peers }]) => peers.members))];
+    const links = [...this.#links.values()];
     const ids = others.map(({ id }) => id);
-    return ids.filter((id) => links.some((members) => members.hangsWithoutBeacons(id)));
+    return ids.filter((id) => links.some(({ members }) => members.hangsWithoutBeacons(id)));
   }
 
   /** Discards a VIP's cached routes if another host may have held the VIP; see route-epoch.ts. */

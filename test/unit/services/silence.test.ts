@@ -320,6 +320,50 @@ test('a hung spread node stays without a share once its queue of connections is 
   assert.equal(await segment.until(hasShare, 30_000), Infinity);
 });
 
+for (const isQueueFull of [false, true]) {
+  const when = isQueueFull ? 'after its queue of connections has filled' : 'soon after the hang';
+
+  test(`a hung spread node gets no share from a holder that takes over ${when}`, async () => {
+    const { segment, cluster, second } = await begin({ isSpread: true });
+    const successor = cluster.hosts.at(-1);
+    assert.ok(successor);
+    const hasShare = (): boolean =>
+      successor.responder.spreads.plans.get(vip)?.macs.includes(second.mac) === true;
+    cluster.kill(Object.assign(second, { isHung: true }));
+    await segment.run(12_000);
+    second.dropsProbes = isQueueFull;
+    cluster.move(vip, successor);
+    assert.equal(await segment.until(hasShare, 15_000), Infinity);
+    assert.deepEqual(segment.holders(vip), [successor]);
+
+    // The watchdog has killed the hung agent.
+    Object.assign(second, { isHung: false, dropsProbes: false });
+    assert.ok((await segment.until(hasShare)) < Infinity);
+  });
+}
+
+test('a hung spread node with a full queue stays out after a pause of its network', async () => {
+  const { segment, cluster, first, second } = await begin({ isSpread: true });
+  cluster.kill(Object.assign(second, { isHung: true }));
+  await segment.run(12_000);
+  second.dropsProbes = true;
+  first.isPlugged = false;
+  await segment.run(6_000);
+  first.isPlugged = true;
+  await segment.run(8_000);
+  assert.equal(first.responder.spreads.plans.get(vip)?.macs.length, cluster.hosts.length - 1);
+});
+
+test('an agent that starts while a spread node hangs leaves that node out too', async () => {
+  const { segment, cluster, first, second } = await begin({ isSpread: true });
+  cluster.kill(Object.assign(second, { isHung: true }));
+  cluster.kill(first);
+  await segment.run(1_000);
+  cluster.start(first);
+  await segment.run(13_000);
+  assert.equal(first.responder.spreads.plans.get(vip)?.macs.length, cluster.hosts.length - 1);
+});
+
 test('a hung spread node gets the new connections if all others are shutting down', async () => {
   const avoidedIds: string[] = [];
   const { segment, cluster, first, second } = await begin({ isSpread: true, avoidedIds });
