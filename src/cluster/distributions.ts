@@ -98,7 +98,7 @@ function rke2Steps({ host }: ApiEndpoint, settings: readonly string[]): readonly
   const lines = [`tls-san+: ["${host}"]`, ...settings].map((line) => `'${line}'`);
   return [
     'mkdir -p /etc/rancher/rke2',
-    `printf '%s\\n' ${lines.join(' ')} >> /etc/rancher/rke2/config.yaml`,
+    `(umask 077; printf '%s\\n' ${lines.join(' ')} >> /etc/rancher/rke2/config.yaml)`,
     'curl -sfL https://get.rke2.io | sh -',
     'systemctl enable --now rke2-server',
   ];
@@ -151,7 +151,8 @@ const k0s: Distribution = {
   summary: (api) => `install k0s with \`${k0sAddress(api)}\` in spec.api`,
   first: (api) => [
     ...k0sSteps(api, ''),
-    'k0s token create --role=controller --expiry=1h --wait > /etc/k0s/controller.token',
+    '(umask 077; k0s token create --role=controller --expiry=1h --wait > ' +
+      '/etc/k0s/controller.token)',
   ],
   others: (api) => k0sSteps(api, ' --token-file /etc/k0s/controller.token'),
 };

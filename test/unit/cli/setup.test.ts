@@ -14,7 +14,7 @@ import {
 } from '../../../src/cli/setup/distribution.ts';
 import { untilServing } from '../../../src/cli/setup/start.ts';
 import type { Context } from '../../../src/cli-common/context.ts';
-import { distributionNamed } from '../../../src/cluster/distributions.ts';
+import { distributionNamed, distributions } from '../../../src/cluster/distributions.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { readEnvironment } from '../../../src/config/env.ts';
 import { healthy, withoutHolder } from './documents.ts';
@@ -73,6 +73,14 @@ test('the printed steps keep what a configuration file already says', () => {
   assert.equal(fileAfter('k0s', 'spec: {}\n'), 'spec: {}\n');
   assert.match(fileAfter('k0s', null), /externalAddress: "10.0.0.100"/);
   assert.match(`${distributionNamed('k3s')?.beforeServices}`, /`disable\+: \[servicelb\]`/);
+});
+
+test('the printed steps write a token only to a file that other users cannot read', () => {
+  const api = { host: '10.0.0.100', port: 6443 };
+  const steps = distributions.flatMap((it) => [...it.first(api), ...it.others(api)]);
+  const writes = steps.filter((step) => /token.* >>? \//.test(step));
+  assert.equal(writes.length, 2);
+  for (const step of writes) assert.match(step, /^\(umask 077; /);
 });
 
 test('the steps for k3s leave ServiceLB on, and say when to turn it off', () => {
