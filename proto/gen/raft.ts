@@ -2198,19 +2198,10 @@ export const SnapshotHeader: MessageFns<SnapshotHeader> = {
 export type RaftService = typeof RaftService;
 export const RaftService = {
   /**
-   * Votes, heartbeats, transfers, and every reply. The server answers with its headers at once, which
-   * tells the client that it was accepted; the stream lives as long as the connection.
+   * Appends. The server answers with its headers at once, which tells the client that it was
+   * accepted; the stream lives as long as the connection. Votes, heartbeats, transfers, and every
+   * reply are RaftMessages too, but do not use gRPC (src/rpc/raft/plain-stream.ts).
    */
-  control: {
-    path: "/holdfast.raft.Raft/Control" as const,
-    requestStream: true as const,
-    responseStream: false as const,
-    requestSerialize: (value: RaftMessage): Buffer => Buffer.from(RaftMessage.encode(value).finish()),
-    requestDeserialize: (value: Buffer): RaftMessage => RaftMessage.decode(value),
-    responseSerialize: (value: Empty): Buffer => Buffer.from(Empty.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Empty => Empty.decode(value),
-  },
-  /** Appends. */
   log: {
     path: "/holdfast.raft.Raft/Log" as const,
     requestStream: true as const,
@@ -2237,11 +2228,10 @@ export const RaftService = {
 
 export interface RaftServer extends UntypedServiceImplementation {
   /**
-   * Votes, heartbeats, transfers, and every reply. The server answers with its headers at once, which
-   * tells the client that it was accepted; the stream lives as long as the connection.
+   * Appends. The server answers with its headers at once, which tells the client that it was
+   * accepted; the stream lives as long as the connection. Votes, heartbeats, transfers, and every
+   * reply are RaftMessages too, but do not use gRPC (src/rpc/raft/plain-stream.ts).
    */
-  control: handleClientStreamingCall<RaftMessage, Empty>;
-  /** Appends. */
   log: handleClientStreamingCall<RaftMessage, Empty>;
   /**
    * One snapshot per call; the reply confirms that it is complete. The server's headers identify
@@ -2252,24 +2242,10 @@ export interface RaftServer extends UntypedServiceImplementation {
 
 export interface RaftClient extends Client {
   /**
-   * Votes, heartbeats, transfers, and every reply. The server answers with its headers at once, which
-   * tells the client that it was accepted; the stream lives as long as the connection.
+   * Appends. The server answers with its headers at once, which tells the client that it was
+   * accepted; the stream lives as long as the connection. Votes, heartbeats, transfers, and every
+   * reply are RaftMessages too, but do not use gRPC (src/rpc/raft/plain-stream.ts).
    */
-  control(callback: (error: ServiceError | null, response: Empty) => void): ClientWritableStream<RaftMessage>;
-  control(
-    metadata: Metadata,
-    callback: (error: ServiceError | null, response: Empty) => void,
-  ): ClientWritableStream<RaftMessage>;
-  control(
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: Empty) => void,
-  ): ClientWritableStream<RaftMessage>;
-  control(
-    metadata: Metadata,
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: Empty) => void,
-  ): ClientWritableStream<RaftMessage>;
-  /** Appends. */
   log(callback: (error: ServiceError | null, response: Empty) => void): ClientWritableStream<RaftMessage>;
   log(
     metadata: Metadata,

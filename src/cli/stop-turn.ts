@@ -3,7 +3,7 @@
  * member has at a time (cluster/grants/stop-turns.ts).
  */
 import { type Millis, sleep } from '../base/clock.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { OperatingError } from '../base/errors.ts';
 import type { Context } from '../cli-common/context.ts';
 import type { Operations, Verdict } from '../cluster/operations.ts';
 import { votes } from '../cluster/state/roles.ts';
@@ -21,20 +21,6 @@ const PASSING_ERRORS: ReadonlySet<string> = new Set([
   'peer-unreachable',
   'timeout',
 ]);
-
-export async function requestTurn(agent: Operations, name: string): Promise<Verdict> {
-  try {
-    return await agent.requestStopTurn({ name });
-  } catch (error) {
-    if (errorCode(error) !== 'not-supported') throw error;
-    // A leader that runs a release before 0.5.0 gives out no turns. With such a leader, the member
-    // may stop as soon as all members are reachable.
-    const { members } = await agent.status({ linearizable: true, brief: true });
-    const down = members.find(({ reachable }) => reachable === false);
-    if (down === undefined) return { ok: true, reason: 'all members answer' };
-    return { ok: false, reason: `${down.name} does not answer` };
-  }
-}
 
 /** Repeats `ask` until it says yes or the time is up, and prints each new reason to wait. */
 export async function waitForYes<T extends Verdict>(
@@ -79,7 +65,7 @@ export async function reserveStop(
   return waitForYes(context, request.timeoutMs, async () => {
     const spared = await agent.canStop(name);
     if (!spared.ok) return spared;
-    const turn = await requestTurn(agent, name);
+    const turn = await agent.requestStopTurn({ name });
     return turn.ok ? { ok: true, reason: `${spared.reason}, and it has the turn to stop` } : turn;
   });
 }

@@ -183,28 +183,6 @@ test('a rule that does match our marks is reported', async (t) => {
   assert.deepEqual(await clashes(), Array(2).fill('32000 (fwmark 0x1/0x1)'));
 });
 
-test('the rules of 0.7.0 are replaced, and its egress table works meanwhile', async () => {
-  for (const slot of [7, 39]) {
-    await kernel.apply([]);
-    await kernel.apply(inSlot(slot));
-    const expected = policy();
-    await kernel.apply([]);
-    script(
-      null,
-      `for v in 4 6; do add="ip -$v rule add protocol kernel pref"
-        $add 4803 nop
-        $add 4800 fwmark ${0x1040 + slot}/0x107f iif dmz goto 4803
-        $add 4801 fwmark ${0x1080 + slot}/0x10bf table main suppress_prefixlength 0
-        $add 4802 fwmark ${0x1000 + slot}/0x103f table ${18_500 + slot}; done`,
-    );
-    nftSync(egressTable(slot).replaceAll(/meta mark set .*/g, `meta mark set ${0x1080 + slot}`));
-    await kernel.apply(inSlot(slot));
-    assert.equal(policy(), expected);
-    await assertServed();
-    assert.deepEqual(await podSources(), vips);
-  }
-});
-
 for (const selector of ['from all', 'not fwmark 0xca6c']) {
   test(`egress takes a VPN's routes, but not its default route, behind "${selector}"`, async (t) => {
     const route = (v4: string, v6: string): string =>

@@ -25,7 +25,7 @@ import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import { caRemedy } from '../../cluster/status/ca-remedy.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import { connectionsTo } from '../rebalance/connections.ts';
-import { requestTurn, waitForYes } from '../stop-turn.ts';
+import { waitForYes } from '../stop-turn.ts';
 
 interface MaintainOptions extends OutputOptions {
   readonly wait: string;
@@ -114,7 +114,7 @@ async function takeTurn(context: Context, options: MaintainOptions, name: string
   const verdict: Obstacle = await withAgent(context, options, (agent) =>
     waitForYes(context, timeoutMs, async () => {
       const status = await agent.status({ linearizable: true });
-      return missingOther(status, name) ?? requestTurn(agent, name);
+      return missingOther(status, name) ?? agent.requestStopTurn({ name });
     }),
   );
   if (!verdict.ok) throw refusal(verdict.reason, verdict.hint ?? 'see `holdfast status`');

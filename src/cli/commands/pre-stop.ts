@@ -16,7 +16,6 @@ import {
 import { durationValue } from '../../cli-common/values.ts';
 import { defaultAccountDir } from '../../pod/settings.ts';
 import { podServer } from '../pod-flags.ts';
-import { requestTurn } from '../stop-turn.ts';
 
 const POLL_MS: Millis = 250;
 const UNINSTALL_POLL_MS: Millis = 2_000;
@@ -33,7 +32,7 @@ export const registerPreStop: Register = (program, context, done) => {
           let name: string | undefined;
           const mayStop = async (): Promise<boolean> => {
             name ??= (await agent.status({ linearizable: false, brief: true })).self.name;
-            return (await requestTurn(agent, name)).ok;
+            return (await agent.requestStopTurn({ name })).ok;
           };
           for (
             let checkAt = clock.now() + UNINSTALL_POLL_MS;

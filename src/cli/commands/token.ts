@@ -1,5 +1,4 @@
 /** `holdfast token create|list|revoke`: tokens for joining hosts and for `holdfast local`. */
-import { errorCode, OperatingError } from '../../base/errors.ts';
 import {
   type CommonOptions,
   type OutputOptions,
@@ -102,20 +101,5 @@ async function create(agent: Operations, options: CreateOptions): Promise<Create
     if (request.ttlMs > localTokenTtlMs.high) throw new UsageError('--ttl is at most ten years');
   }
   const use = options.role === undefined ? 'local' : choiceValue('--role', options.role, joinRoles);
-  try {
-    return await agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
-  } catch (error) {
-    // This detects a leader that is too old for the requested kind of token. A token's role is
-    // encoded in its prefix, so such a leader rejects the token as malformed. For `--local`, it may
-    // instead reject the long lifetime, with the message that is matched here.
-    const code = errorCode(error);
-    const rejectsTtl = local && code === 'bad-request' && /a token lives/.test(String(error));
-    if (code !== 'token-malformed' && !rejectsTtl) throw error;
-    throw new OperatingError({
-      code: 'version-too-old',
-      message: `the leader runs a version that does not support ${local ? '--local' : '--role'}`,
-      hint: 'upgrade all members, then try again',
-      cause: error,
-    });
-  }
+  return agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
 }

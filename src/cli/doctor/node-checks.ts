@@ -238,18 +238,9 @@ function dataPaths({ status }: DoctorFacts): readonly Check[] {
     if (problem !== undefined)
       return [fail('data-path', `${name} via ${dataPath}: ${problem}`, hint)];
     if (frontend.relayFallback === true) return [relayFallback(frontend)];
-    const isMissing = dataPath === 'none' && !requestsNoDataPath(frontend);
+    const isMissing = dataPath === 'none' && frontend.requestedDataPath !== 'none';
     return isMissing ? [fail('data-path', `${name}: ${dataPathReason}`, hint)] : [];
   });
-}
-
-/**
- * Whether the frontend has `dataPath: none` on purpose. An older agent reports that only in the
- * text of the reason.
- */
-function requestsNoDataPath({ requestedDataPath, dataPathReason }: FrontendStatus): boolean {
-  if (requestedDataPath === undefined) return dataPathReason.startsWith('as asked');
-  return requestedDataPath === 'none';
 }
 
 function sysctls(facts: DoctorFacts): readonly Check[] {

@@ -78,8 +78,6 @@ export class Members {
 /** Why a member cannot report; null for an unrelated error. */
 function reasonOf(error: unknown): string | null {
   switch (errorCode(error)) {
-    case 'not-supported':
-      return 'runs an older version, which cannot report its connections: upgrade holdfast there';
     case 'peer-unreachable':
     case 'outcome-unknown':
     case 'timeout':

@@ -7,7 +7,6 @@
  */
 import { defined } from '../../base/assert.ts';
 import { type Millis, within } from '../../base/clock.ts';
-import { errorCode } from '../../base/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { RESTARTS_WITHIN_MS, type TurnFacts, unreachableIdsOf } from '../grants/stop-turns.ts';
 import { memberNamed } from '../membership/changes.ts';
@@ -20,7 +19,7 @@ import {
   votersOf,
 } from '../membership/survival.ts';
 import type { Verdict, VoterCheck } from '../operations.ts';
-import { aboutToStop, diskUnwritable } from '../reasons.ts';
+import { diskUnwritable } from '../reasons.ts';
 import { votes } from '../state/roles.ts';
 import { type Member, memberById } from '../state/state.ts';
 import type { ControlPorts } from './ports.ts';
@@ -109,20 +108,14 @@ function acked({ node }: ControlPorts): (id: NodeId) => VoterReport {
 }
 
 async function ask(ports: ControlPorts, id: NodeId, hasTurn: boolean): Promise<VoterReport> {
-  const { clock, voter, stopTurns } = ports;
+  const { clock, voter } = ports;
   if (voter === undefined) return acked(ports)(id);
   const call = (): Promise<VoterCheck> => voter(id).checkVoter({ hasTurn });
   // The call is tried twice, because the first one may find that an idle connection has been
   // closed.
   const answer = call()
     .catch(call)
-    .catch((error: unknown): VoterReport => {
-      if (errorCode(error) !== 'not-supported') return null;
-      // A voter that runs a release before 0.9.0 does not support this check. It is judged instead
-      // by the leader's own record of the turns, and by its replies to heartbeats.
-      const isStopping = stopTurns?.hasTurn(id, clock.now()) === true;
-      return isStopping ? { eligible: false, ...aboutToStop } : acked(ports)(id);
-    });
+    .catch(() => null);
   return within(clock, REPLY_WITHIN_MS, answer);
 }
 

@@ -54,9 +54,7 @@ const profiles: Readonly<Record<Exclude<TimingProfile, 'auto'>, Timing>> = {
 
 /**
  * The profiles that `auto` chooses from. `slow` and `slowest` have longer promises than `wan`, but
- * send heartbeats just as often, for the sake of older members. An older member honours whatever
- * promise a heartbeat asks for (rule R3), but it reports the leader as missing after 600 ms without
- * a heartbeat.
+ * send heartbeats just as often.
  */
 export const autoSteps = {
   ...profiles,

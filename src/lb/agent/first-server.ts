@@ -85,9 +85,8 @@ function askLeaders(deps: FirstServerDeps, onSeen: () => void): () => void {
     if (leader === null || leader === selfId) return;
     try {
       const { verdict, waitingFor } = await statusOf(leader);
-      // `waitingFor: null` means that the leader has stopped waiting. Two answers do not show that:
-      // a leader of an older version omits the field, and a host that is still joining, whose
-      // verdict is `unknown`, does not know yet.
+      // `waitingFor: null` means that the leader has stopped waiting. A host that is still
+      // joining, whose verdict is `unknown`, says so too, but does not know yet.
       if (waitingFor === null && verdict !== 'unknown') onSeen();
     } catch {
       timer = clock.after(RETRY_MS, () => void ask());

@@ -33,12 +33,12 @@ export function readBootId(): string {
 }
 
 /**
- * Removes the table that keeps connections away from dead nodes, and the netdev table that 0.7.0
- * also had. Returns descriptions of what was removed.
+ * Removes the table that keeps connections away from dead nodes. Returns descriptions of what was
+ * removed.
  */
 export function removeAvoidance(): string[] {
   endRecorded();
-  return [...deleteTable('netdev', AVOID_TABLE), ...deleteTable('inet', AVOID_TABLE)];
+  return deleteTable('inet', AVOID_TABLE);
 }
 
 /** What translates the addresses of Services on this host. */

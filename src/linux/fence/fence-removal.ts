@@ -7,12 +7,6 @@ import type { NftFamily } from '../nftables/nft.ts';
 import { deleteTable } from '../nftables/removal.ts';
 import { endTableOwners, KEPT_TABLE } from '../nftables/table-owner.ts';
 
-/**
- * The nftables families with a fence table. Today's is in `netdev`; older agents also had one in
- * `ip`.
- */
-export const NFT_FENCE_FAMILIES: readonly NftFamily[] = ['netdev', 'ip'];
-
 export { isOurProgram } from '../bpf/attachment.ts';
 
 /** The indexes of the interfaces on which any agent has attached the eBPF fence. */
@@ -28,7 +22,7 @@ export function removeFence(socket: NetlinkSocket, index: number): void {
 /** Removes the nftables fence, if any. Returns descriptions of the removed tables. */
 export function removeNftFence(): string[] {
   const kept = endTableOwners() ? [`nft table netdev ${KEPT_TABLE}`] : [];
-  return [...kept, ...removeTables(NFT_FENCE_FAMILIES)];
+  return [...kept, ...deleteTable('netdev')];
 }
 
 /** Removes our tables of these families. Returns descriptions of the removed tables. */

@@ -33,15 +33,6 @@ export function markOf(kind: MarkKind, slot: number): number {
 export const hex = (value: number): string => `0x${(value >>> 0).toString(16)}`;
 
 /** An nftables statement that sets our mark, and keeps the bits of other programs. */
-export function setMark(kind: MarkKind, slot: number, mask = MARK_MASK): string {
-  return `meta mark set meta mark & ${hex(~mask)} | ${hex(markOf(kind, slot))}`;
-}
-
-/**
- * An nftables rule that converts the egress mark of 0.7.0 into today's. After an upgrade, that
- * version's egress table stays, and sets its mark, until the agent has taken its VIPs over.
- */
-export function convertOldEgressMark(slot: number): string {
-  const mask = 0x30ff;
-  return `meta mark & ${hex(mask)} == ${hex(0x1080 | slot)} ${setMark('egress', slot, mask)}`;
+export function setMark(kind: MarkKind, slot: number): string {
+  return `meta mark set meta mark & ${hex(~MARK_MASK)} | ${hex(markOf(kind, slot))}`;
 }

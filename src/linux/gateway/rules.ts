@@ -10,15 +10,7 @@ import { nftInterface, oneOf, replaceTable, TABLE } from '../nftables/nft.ts';
 import type { TableScript } from '../nftables/table-keeper.ts';
 import { ECHO_MARK, ECHO_TTL } from '../packets/echo-frames.ts';
 import { PROBE_MARK, PROBE_TTL } from '../packets/probe-socket.ts';
-import {
-  CONNECTION_MARK,
-  convertOldEgressMark,
-  hex,
-  MARK_MASK,
-  markKinds,
-  markOf,
-  setMark,
-} from './marks.ts';
+import { CONNECTION_MARK, hex, MARK_MASK, markKinds, markOf, setMark } from './marks.ts';
 
 export const GATEWAY_TABLE = `${TABLE}_gateway`;
 /** After conntrack (-200), and before DNAT (-100) and the reverse-path checks of firewalls. */
@@ -81,16 +73,11 @@ function marking(routes: readonly GatewayRoute[]): readonly Chain[] {
     ],
     ['replies', '', routes.map((route) => byConnection('original', route, 'reply'))],
     ['egress', '', routes.map((route) => byConnection('reply', route, 'egress'))],
-    ['first_packet', '', slots.map(convertOldEgressMark)],
     ['requests', hook('filter', 'prerouting', REQUEST_PRIORITY), routes.flatMap(requests)],
     [
       'prerouting',
       hook('filter', 'prerouting', REPLY_PRIORITY),
-      [
-        replies,
-        'ct direction original ct status snat goto egress',
-        'ct status & confirmed == 0 goto first_packet',
-      ],
+      [replies, 'ct direction original ct status snat goto egress'],
     ],
     ['output', hook('route', 'output', OUTPUT_PRIORITY), [replies]],
     ['input', hook('filter', 'input', INPUT_PRIORITY), unmark],

@@ -3,7 +3,7 @@
 import { hasChain, querySocket, setIsEmpty, tableExists } from '../nftables/nft.ts';
 import { rulesIn, TableCheck } from '../nftables/table-check.ts';
 import { RESET_CHAINS } from './reset-rules.ts';
-import { IPVS_TABLE, type IpvsElements, REFUSING_CHAIN, TABLE_BODY } from './rules.ts';
+import { IPVS_TABLE, type IpvsElements, TABLE_BODY } from './rules.ts';
 import type { Installed } from './transactions.ts';
 
 const has = (chain: string): boolean => hasChain(querySocket(), 'inet', IPVS_TABLE, chain);
@@ -28,7 +28,7 @@ export function readInstalled(check: TableCheck, written: IpvsElements | null): 
   if (!tableExists('inet', IPVS_TABLE)) return 'missing';
   check.verify();
   if (check.isDamaged) return 'outdated';
-  if (written === null) return has(REFUSING_CHAIN) ? 'unknown' : 'outdated';
+  if (written === null) return 'unknown';
   const isFlushed = [...written].some(
     ([set, { size }]) => size > 0 && setIsEmpty('inet', set, IPVS_TABLE),
   );

@@ -99,20 +99,14 @@ const declarations = [
   declareSet('marks', ['mark']),
 ];
 
-/**
- * The name of a chain by which the table's version is recognized. A table without this chain was
- * written by Holdfast 0.8.0 or earlier, and has sets that can crash an older nft.
- */
-export const REFUSING_CHAIN = 'refusing';
-
 export const TABLE_BODY = `${declarations.join('')}  chain choose {
     meta l4proto tcp tcp flags & (fin | syn | rst | ack) != syn return
-    ip daddr . meta l4proto . th dport @refused4 goto ${REFUSING_CHAIN}
-    ip6 daddr . meta l4proto . th dport @refused6 goto ${REFUSING_CHAIN}
+    ip daddr . meta l4proto . th dport @refused4 goto refusing
+    ip6 daddr . meta l4proto . th dport @refused6 goto refusing
     meta mark set ip daddr . meta l4proto . th dport map @marks4
     meta mark set ip6 daddr . meta l4proto . th dport map @marks6
   }
-  chain ${REFUSING_CHAIN} {
+  chain refusing {
     meta l4proto tcp reject with tcp reset
     reject with icmpx type port-unreachable
   }

@@ -16,7 +16,7 @@ const ELEMENTS_PER_TRANSACTION = 512;
 /**
  * What the kernel's table contains: its elements if they are known, and otherwise one of these:
  * - `missing`: there is no table.
- * - `outdated`: the table is from an older version or has lost rules, and must be replaced.
+ * - `outdated`: the table has lost rules, and must be replaced.
  * - `unknown`: the elements are unknown, because an earlier agent wrote them or an update failed.
  */
 export type Installed = IpvsElements | 'missing' | 'outdated' | 'unknown';

@@ -13,7 +13,7 @@
 
 import { errorCode } from '../../base/errors.ts';
 import type { Direction } from '../bpf/fence-program.ts';
-import { NFT_FENCE_FAMILIES, removeNftFence } from '../fence/fence-removal.ts';
+import { removeNftFence } from '../fence/fence-removal.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { TableContents } from './fence-contents.ts';
@@ -209,10 +209,8 @@ export class FenceTables {
     this.#isOwn = false;
     this.#forgetTableOwner();
     await endTableOwnersLater();
-    for (const family of NFT_FENCE_FAMILIES) {
-      if (hasTable(this.#netfilter, family))
-        await deleteTableLater(family, TABLE, (script) => nftPatiently(script, signal));
-    }
+    if (hasTable(this.#netfilter, 'netdev'))
+      await deleteTableLater('netdev', TABLE, (script) => nftPatiently(script, signal));
   }
 
   async removeUrgently(signal: AbortSignal): Promise<void> {

@@ -304,8 +304,7 @@ export class NftForwarder implements Forwarder {
   async #replace(rules: ForwardRules): Promise<void> {
     const recreated = recreation(rules, this.#table);
     const chains = listChains(this.#netfilter, 'inet', this.#table.name);
-    // A table without dispatcher chains (dispatch.ts) was written by Holdfast 0.8.0 or earlier. It
-    // must be recreated, because its sets have declarations that crash an older nft.
+    // Without dispatcher chains (dispatch.ts), the table is missing or damaged, so recreate it.
     const hasDispatchers = [...rules.dispatchers.keys()].some((name) => chains.has(name));
     if (!hasDispatchers || (recreated.length === 1 && isSmall(chains))) return this.#run(recreated);
     const counters = new Set((await this.#counters()).keys());

@@ -4,7 +4,7 @@
  *
  * Any user can bind an abstract name, and could otherwise keep the agent from starting. So a socket
  * counts as a lock only if root or the caller's own user owns it. The lock normally has a fixed
- * name, which older agents use too. If another user has taken that name, a random suffix is added.
+ * name. If another user has taken that name, a random suffix is added.
  * Each process binds its socket first and then looks for other lock sockets, so if two agents start
  * at once, at least one sees the other.
  */
@@ -43,8 +43,7 @@ export async function isNamespaceLocked(): Promise<boolean> {
 }
 
 async function listen(name: string): Promise<Server> {
-  // Accept connections and close them at once, because older versions of Holdfast test for the lock
-  // by connecting to it.
+  // Any user can connect to the socket, so a connection is closed at once.
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve, reject) => {
     // The error handler stays installed after listening has begun. Without it, a later failure of

@@ -28,22 +28,14 @@ const FLOW_CONTROL_WINDOW_BYTES = 1024 * 1024;
 
 /** Starts an attempt. The peer's address must be valid (`parseHostPort`). */
 export function dialStream(options: DialOptions): DialedStream {
-  if (options.kind !== 'control') return dialGrpc(options);
+  const { kind } = options;
+  if (kind !== 'control') return dialGrpc({ ...options, kind });
   // Heartbeats account for most of an idle agent's CPU use. So the control stream, which carries
-  // them, avoids gRPC if the peer supports the cheaper protocol of plain-stream.ts.
-  const onOpen = (): void => options.onOpen(new Metadata());
-  let stream = dialPlain({ ...options, onOpen }, () => {
-    stream = dialGrpc(options);
-  });
-  return {
-    write: (bytes, onTaken) => stream.write(bytes, onTaken),
-    end: (onEnded) => stream.end(onEnded),
-    abandon: () => stream.abandon(),
-  };
+  // them, uses the cheaper protocol of plain-stream.ts.
+  return dialPlain({ ...options, onOpen: () => options.onOpen(new Metadata()) });
 }
 
-/** Dials over gRPC, which every member supports. */
-export function dialGrpc(options: DialOptions): DialedStream {
+function dialGrpc(options: DialOptions & { readonly kind: 'log' | 'snapshot' }): DialedStream {
   const credentials = peerCredentials(options);
   const client = new Client(`dns:${options.peer.address}`, credentials, {
     ...channelOptions,

@@ -1,8 +1,7 @@
 /**
  * Carries the control stream (heartbeats and votes) without gRPC, as length-prefixed frames. It
  * uses the same port and TLS handshake as gRPC, and is selected by ALPN. The client's first frame,
- * the greeting, is its advertised address. The server accepts with an empty frame. Older members do
- * not support this protocol, and use gRPC.
+ * the greeting, is its advertised address. The server accepts with an empty frame.
  */
 import { connect } from 'node:net';
 import type { TLSSocket } from 'node:tls';
@@ -32,7 +31,7 @@ const acceptance = frameOf(new Uint8Array(0));
 /**
  * The notices with which a server refuses a client that is not a member. The server sends the key
  * in place of the empty frame that accepts a client. The value explains the notice, and its "it" is
- * the server. Releases before 0.10.0 know only `removed`.
+ * the server.
  */
 const notices = {
   removed: 'it has removed this member',
@@ -62,7 +61,7 @@ export class NotMemberError extends Error {
  * the notice.
  *
  * @param backers this leader, and the members that currently cannot vote for another leader. The
- *   list follows in a second TLS record, because release 0.10.0 recognizes a notice only if it is
+ *   list follows in a second TLS record, because the client recognizes a notice only if it is
  *   alone in the first record.
  */
 export function refuseWith(
@@ -96,8 +95,8 @@ export interface PlainDialOptions extends Omit<DialOptions, 'kind' | 'onOpen'> {
   readonly preamble?: Uint8Array;
 }
 
-/** Starts an attempt. If the peer does not support the protocol, only `onOlder` is called. */
-export function dialPlain(options: PlainDialOptions, onOlder: () => void): DialedStream {
+/** Starts an attempt. */
+export function dialPlain(options: PlainDialOptions): DialedStream {
   const { tls, clock, peer, advertise, onOpen, onEnd } = options;
   const at = defined(parseHostPort(peer.address), 'an address');
   const socket = connect({ ...at, ...KEEP_ALIVE_OPTIONS });
@@ -133,8 +132,7 @@ export function dialPlain(options: PlainDialOptions, onOlder: () => void): Diale
         else stream.once('data', (record: Buffer) => end(null, backersIn(record)));
       });
     } else {
-      abandon();
-      onOlder();
+      end(new Error('unknown protocol'));
     }
   };
   const startHandshake = (): void => {

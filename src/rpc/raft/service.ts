@@ -20,10 +20,9 @@ const raw = {
 } as const;
 
 export const raftService = {
-  control: { ...raw, path: RaftService.control.path },
   log: { ...raw, path: RaftService.log.path },
   snapshot: { ...raw, path: RaftService.snapshot.path },
-} as const satisfies Record<MessageClass, unknown>;
+} as const satisfies Record<Exclude<MessageClass, 'control'>, unknown>;
 
 /** The answer to every stream: an empty message. */
 export const emptyAnswer = new Uint8Array(0);

@@ -127,10 +127,8 @@ export class RaftTransport implements Transport {
   /** The gRPC handlers of the Raft service, for the streams that `peer` opens. */
   implementationFor(peer: PeerIdentity): UntypedServiceImplementation {
     return {
-      control: (call: InboundStream, done: sendUnaryData<Uint8Array>) =>
-        this.#accept('control', peer, call, done),
       log: (call: InboundStream, done: sendUnaryData<Uint8Array>) =>
-        this.#accept('log', peer, call, done),
+        this.#acceptLog(peer, call, done),
       snapshot: (call: InboundStream, done: sendUnaryData<Uint8Array>) =>
         this.#acceptSnapshot(peer, call, done),
     };
@@ -210,15 +208,10 @@ export class RaftTransport implements Transport {
     });
   }
 
-  #accept(
-    kind: 'control' | 'log',
-    peer: PeerIdentity,
-    call: InboundStream,
-    done: sendUnaryData<Uint8Array>,
-  ): void {
+  #acceptLog(peer: PeerIdentity, call: InboundStream, done: sendUnaryData<Uint8Array>): void {
     this.#begin(peer, call, done);
     const role = this.#roleOf(peer);
-    call.on('data', (bytes: Uint8Array) => this.#receive(kind, peer, role, bytes));
+    call.on('data', (bytes: Uint8Array) => this.#receive('log', peer, role, bytes));
     call.on('end', () => done(null, emptyAnswer));
   }
 

@@ -148,10 +148,7 @@ export class StandbyLinks {
     return new StreamLink({
       clock,
       random,
-      dial: (events) =>
-        dialPlain({ ...common, ...events, onTimeAlarm: () => undefined }, () =>
-          events.onEnd(new Error('unknown protocol')),
-        ),
+      dial: (events) => dialPlain({ ...common, ...events, onTimeAlarm: () => undefined }),
       maxPendingMessages: MAX_PENDING_MESSAGES,
       maxPendingBytes: MAX_CONTROL_BYTES,
       onOpen: () => this.#report(),

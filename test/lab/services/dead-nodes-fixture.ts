@@ -12,7 +12,6 @@ import type { Host } from '../harness/host.ts';
 import { createLab, type Lab, logTails } from '../harness/lab.ts';
 import { failuresIn, PatientClient, type Target } from '../harness/patient-client.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
-import { buildRelease, type Release } from '../harness/released-build.ts';
 import { nodesIn, startServicePod } from '../harness/sampler.ts';
 import { untilHealthy } from '../harness/service.ts';
 import { podOf } from '../harness/spread-cluster.ts';
@@ -188,17 +187,8 @@ export async function connect(...flags: string[]): Promise<void> {
   await lab.host('n1').must(line);
 }
 
-let firstRelease: Release | null = null;
-
-/** Forms the cluster with a release. Call while the test file loads, before any `await`. */
-export function beginWith(release: Release): void {
-  firstRelease = release;
-}
-
 before(async () => {
   lab = await createLab({ hosts: 4, ipv6: true });
-  const program = firstRelease && (await buildRelease(firstRelease));
-  for (const host of lab.hosts) host.program = program ?? host.program;
   const { address, address6 } = lab.client;
   for (const host of lab.hosts.slice(0, 3))
     await shell(host, `ip route add default via ${address}; ip route add default via ${address6}`);

@@ -11,8 +11,7 @@ import { createLab, logTails } from '../harness/lab.ts';
 import { type NftVersion, nftProgram, pathWithNft } from '../harness/nft-versions.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
-import { untilHealthy, untilServedBy } from '../harness/service.ts';
+import { untilServedBy } from '../harness/service.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 import { Traffic } from '../harness/traffic.ts';
 
@@ -90,33 +89,6 @@ async function restartAndFailOver(cluster: ProxiedCluster): Promise<void> {
   await leader.startAgent();
   await untilServed(cluster, members);
 }
-
-test('with nft 1.1.3, an upgrade from 0.8.0 revives a kube-proxy with 1.0.6', async () => {
-  await withCluster('1.1.3', await buildRelease(releases[7]), async (cluster) => {
-    const { members, raft, lab } = cluster;
-    const canList = async (host: Host): Promise<boolean> =>
-      (await host.exec([nftProgram('1.0.6'), 'list ruleset'])).code === 0;
-    await startProxies(cluster, '1.0.6');
-    const target = { address: lab.vip, port: apiServerPort, everyMs: 50, streams: 6 };
-    await using traffic = await Traffic.start(lab.client, target);
-    await until(async () => (await traffic.report()).openStreams === 6, { what: 'the streams' });
-    for (const host of members) {
-      assert.equal(await canList(host), false);
-      // A killed agent leaves all of its tables.
-      await (host.name === 'n2' ? host.killAgent() : host.stopAgent());
-      host.program = launcher;
-      await host.startAgent();
-      await raft.settled();
-      await until(() => canList(host), { what: `new tables on ${host.name}` });
-    }
-    // kube-proxy 1.34.3 does not retry a failed synchronization by itself.
-    await startProxies(cluster, '1.0.6');
-    await untilHealthy(members);
-    assert.deepEqual((await traffic.stop()).streamEnds, []);
-    await restartAndFailOver(cluster);
-    await untilHealthy(members);
-  });
-});
 
 test('with nft 1.0.6, which a kube-proxy with 1.1.3 makes crash, the proxy serves', async () => {
   await withCluster('1.0.6', launcher, async (cluster) => {

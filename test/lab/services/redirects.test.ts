@@ -5,15 +5,12 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { lasting, until } from '../harness/clock.ts';
-import { moveTo } from '../harness/hand-over.ts';
-import { type Host, launcher } from '../harness/host.ts';
+import type { Host } from '../harness/host.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { releases } from '../harness/released-build.ts';
 import { podOf } from '../harness/spread-cluster.ts';
 import { Pool, serverOf } from '../scenarios/pool.ts';
 import { bindIn, servePod } from '../scenarios/sockets.ts';
 import {
-  beginWith,
   cluster,
   expose,
   feignDeath,
@@ -162,31 +159,6 @@ async function reuseAddress(live: Host, dead: Host): Promise<void> {
   await setPods('app', [live]);
   await setPods('web', [dead], () => ({ nodeName: 'n4', targetRef: { uid: 'other' } }));
 }
-
-// An upgraded cluster has a state format that 0.8.0 cannot read, so its test comes first.
-beginWith(releases[7]);
-
-test('an upgrade ends the redirected connections that 0.8.0 has left', async (t) => {
-  const deployed = await deploy(t);
-  const { live, dead, front, client } = deployed;
-  const upgrade = async (host: Host): Promise<void> => {
-    await host.stopAgent();
-    host.program = launcher;
-    await host.startAgent();
-    await roles();
-  };
-  for (const host of [dead, live]) await upgrade(host);
-  // To cut off the leader would count toward a flapping VIP in the later tests.
-  await moveTo(live);
-  await roles();
-  await lab.switch.cut(dead.name);
-  await client.untilPooled(live);
-  await lab.switch.heal();
-  await untilAvoiding([front], false);
-  assert.equal(await client.servers(), [live.name, dead.name].sort().join());
-  await upgrade(front);
-  await assertEnded(deployed);
-});
 
 test('after a cable cut, a sticky session reaches its own pod again', async (t) => {
   const deployed = await deploy(t);

@@ -105,14 +105,14 @@ test('it ends when nothing idle is left, and says so', async () => {
   assert.match(out, /no connection is idle now/);
 });
 
-test('a member of an older version is named once, and the others do their part', async () => {
+test('a member that does not answer is named once, and the others do their part', async () => {
   const cluster = new Cluster({ n1: [90, 90, 0], n2: [5, 5, 5] });
-  cluster.failures = { n2: 'not-supported', n3: 'peer-unreachable' };
+  cluster.failures = { n2: 'timeout', n3: 'peer-unreachable' };
 
   const { code, err } = await command(['rebalance'], { agent: cluster.agent });
 
   assert.equal(code, 0, err);
-  assert.equal(err.split('warning: n2 runs an older version').length, 2);
+  assert.equal(err.split('warning: n2 does not answer').length, 2);
   assert.equal(err.split('warning: n3 does not answer').length, 2);
 });
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { describe, it, test } from 'node:test';
 import { statusText } from '../../../src/cli/status-text.ts';
+import { connectionRefused, unresolved } from '../../../src/cluster/reasons.ts';
 import { poolAddresses, poolSize } from '../../../src/cluster/spec/pools.ts';
 import type { KubernetesConnection } from '../../../src/cluster/state/kubernetes.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
@@ -411,16 +412,16 @@ describe('observedBy', () => {
     assert.deepEqual(status.vips[0]?.observedBy, { n1: true, n3: null, n4: null });
   });
 
-  for (const [reason, failures, isFault] of [
-    ['no ARP answer', 1, true],
-    ['connect to port 6443 refused', 1, false],
-    ['connect to port 6443 refused', 3, true],
+  for (const [{ reason, code }, failures, isFault] of [
+    [unresolved('ARP'), 1, true],
+    [connectionRefused(6443), 1, false],
+    [connectionRefused(6443), 3, true],
   ] as const) {
     it(`as follower ${isFault ? 'reports' : 'ignores'} ${failures} × ${reason}`, () => {
       const vips = local.vips.map((vip) => ({
         ...vip,
         heldHere: false,
-        observed: { address: vip.address, reached: false, reason, failures },
+        observed: { address: vip.address, reached: false, reason, code, failures },
       }));
       const { warnings } = buildStatus({
         ...facts,
@@ -467,7 +468,7 @@ test('before the first API server there is no fault, and status shows the next s
     address: '10.0.0.100',
     reached: false,
     atWallMs: wallNowMs,
-    reason: 'connect to port 6443 refused',
+    ...connectionRefused(6443),
   };
   const members = [...founded.members, member('n2')];
   const judged = (awaitsFirstServer: boolean) =>

@@ -36,8 +36,8 @@ const rows: readonly (readonly [string, readonly VoterReport[], string, number])
   ['the leader cannot write', [readOnly, well, well], 'n0', 0],
   ['one has the turn', [well, excused, well], 'n1', 0],
   [
-    'an older agent is stopping',
-    [well, { eligible: false, reason: 'the agent is stopping' }, well],
+    'an agent is stopping',
+    [well, { eligible: false, code: 'stopping', reason: 'the agent is stopping' }, well],
     'n1',
     0,
   ],

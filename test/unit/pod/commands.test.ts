@@ -7,10 +7,6 @@ import { OperatingError } from '../../../src/base/errors.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { command } from '../cli/world.ts';
 
-function statusWith(reachable: boolean): StatusDocument {
-  return { self: { name: 'w1' }, members: [{ reachable }] } as unknown as StatusDocument;
-}
-
 test('an error recommends kubectl in a pod, and journalctl elsewhere', async () => {
   const error = new OperatingError({
     code: 'timeout',
@@ -26,7 +22,7 @@ test('an error recommends kubectl in a pod, and journalctl elsewhere', async () 
 test('pre-stop asks until it gets its turn, also through an election', async () => {
   let requests = 0;
   const agent = {
-    status: async () => statusWith(true),
+    status: async () => ({ self: { name: 'w1' } }) as StatusDocument,
     async requestStopTurn() {
       if (++requests === 1) throw new OperatingError({ code: 'not-leader', message: 'no leader' });
       return { ok: requests === 3, reason: '' };
@@ -34,15 +30,4 @@ test('pre-stop asks until it gets its turn, also through an election', async () 
   };
   const { code, asked } = await command(['pre-stop'], { agent });
   assert.deepEqual([code, requests, asked.at(-1)], [0, 3, ['requestStopTurn', { name: 'w1' }]]);
-});
-
-test('with an older leader, pre-stop waits until all members are up', async () => {
-  let polls = 0;
-  const error = new OperatingError({ code: 'not-supported', message: 'too old' });
-  const agent = {
-    status: async () => statusWith(++polls === 4),
-    requestStopTurn: () => Promise.reject(error),
-  };
-  await command(['pre-stop'], { agent });
-  assert.equal(polls, 4);
 });

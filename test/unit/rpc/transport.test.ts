@@ -9,7 +9,7 @@ import type { Append, InstallSnapshot } from '../../../src/raft/message.ts';
 import { emptyConfig } from '../../../src/raft/types.ts';
 import { MAX_MESSAGE_BYTES } from '../../../src/rpc/limits.ts';
 import { encodeMessage } from '../../../src/rpc/raft/codec.ts';
-import { dialGrpc, dialStream } from '../../../src/rpc/raft/dial.ts';
+import { dialStream } from '../../../src/rpc/raft/dial.ts';
 import { NodeTls } from '../../../src/rpc/tls/material.ts';
 import type { MembershipStatus } from '../../../src/rpc/tls/peer-identity.ts';
 import {
@@ -298,39 +298,30 @@ test('an oversized append is dropped and reported, and the stream stays', patien
   assert.equal(a.rpc.counters().transport.dials, dials);
 });
 
-const ways = { 'without gRPC': dialStream, 'by gRPC': dialGrpc };
-for (const [way, open] of Object.entries(ways)) {
-  test(`invalid messages ${way} are counted and close nothing`, patience, async (t) => {
-    const cluster = await clusterOf(['a', 'b']);
-    t.after(() => cluster.close());
-    const [a, b] = [node(cluster, 'a'), node(cluster, 'b')];
-    await exchange(a, b);
-    const say = (bytes: Uint8Array): void => stream.write(bytes, () => undefined);
-    const stream = dial(
-      a,
-      b.peer,
-      () => {
-        say(new Uint8Array([255, 255]));
-        say(encodeMessage(heartbeat('c', 'b')));
-        say(encodeMessage(heartbeat('a', 'c')));
-        say(encodeMessage(emptyAppend));
-        say(encodeMessage(heartbeat('a', 'b', 99)));
-      },
-      undefined,
-      open,
-    );
-    t.after(() => stream.abandon());
-
-    await b.next((message) => message.type === 'heartbeat' && message.round === 99);
-
-    assert.deepEqual(b.rpc.counters().transport.invalid, {
-      malformed: 1,
-      'wrong-sender': 1,
-      'wrong-receiver': 1,
-      'wrong-stream': 1,
-    });
+test('invalid messages are counted and close nothing', patience, async (t) => {
+  const cluster = await clusterOf(['a', 'b']);
+  t.after(() => cluster.close());
+  const [a, b] = [node(cluster, 'a'), node(cluster, 'b')];
+  await exchange(a, b);
+  const say = (bytes: Uint8Array): void => stream.write(bytes, () => undefined);
+  const stream = dial(a, b.peer, () => {
+    say(new Uint8Array([255, 255]));
+    say(encodeMessage(heartbeat('c', 'b')));
+    say(encodeMessage(heartbeat('a', 'c')));
+    say(encodeMessage(emptyAppend));
+    say(encodeMessage(heartbeat('a', 'b', 99)));
   });
-}
+  t.after(() => stream.abandon());
+
+  await b.next((message) => message.type === 'heartbeat' && message.round === 99);
+
+  assert.deepEqual(b.rpc.counters().transport.invalid, {
+    malformed: 1,
+    'wrong-sender': 1,
+    'wrong-receiver': 1,
+    'wrong-stream': 1,
+  });
+});
 
 test('an unresponsive peer delays no other peer', patience, async (t) => {
   const cluster = await clusterOf(['a', 'b']);
@@ -459,9 +450,8 @@ function dial(
   peer: TestNode['peer'],
   onOpen: () => void,
   onEnd: (error: Error | null) => void = () => undefined,
-  open = dialStream,
 ) {
-  return open({
+  return dialStream({
     tls: new NodeTls(from.material),
     clock: shiftedClock(0),
     peer,
