@@ -78,10 +78,10 @@ export class Duties implements LeaseSink {
   }
 
   /**
-   * Gives the load balancer its frontends at once, instead of over several turns. Call this once
-   * the node has replayed its log. If the load balancer started with the frontends of an older
-   * state, it would remove the relay that the previous agent has left in the kernel, and so break
-   * the connections to this host's backend.
+   * Gives the load balancer its frontends at once, instead of over several turns. Call this
+   * before the load balancer starts. If it started without its frontends, it would remove the relay
+   * that the previous agent has left in the kernel, and so break the connections to this host's
+   * backend.
    */
   finishBalancing(): void {
     this.#balancing?.cancel();

@@ -106,8 +106,8 @@ export class AddressBook {
 
   /** Call with every new view of the cluster. */
   viewChanged({ state, quorum, selfId }: ClusterView): void {
-    // Drop overrides only with a quorum. Without one, the state may be an old one that is still
-    // being replayed, and an override that is still needed could look obsolete.
+    // Drop overrides only with a quorum. Without one, the state may be outdated, and an override
+    // that is still needed could look obsolete.
     if (quorum) this.#dropObsoleteOverrides(state);
     const tracked = this.#trackedState;
     if (state.spec === tracked?.spec && state.members === tracked.members) return;

@@ -151,15 +151,18 @@ export class LbController {
 
   /**
    * Starts installing the data paths. This also removes the rules by which the previous agent
-   * redirected clients to its proxies.
+   * redirected clients to its proxies, and the conntrack entries that a killed agent has left.
    */
   start(): void {
     this.#started = true;
+    // With a large spec, reconciling takes many turns. This step cannot wait for that, because the
+    // host may claim a VIP meanwhile, and the entries of its new clients would be deleted too.
+    atOnce(this.#kernelDirector.flushStale());
     this.#state.home = this.#readHome();
     this.#requestReconcile();
   }
 
-  /** Sets the desired frontends; idempotent. Before {@link start}, nothing is installed. */
+  /** Sets the desired frontends; idempotent. Before {@link start}, the kernel is not touched. */
   set({ frontends }: LbDesired): void {
     this.#isConfigured = true;
     if (!this.#state.setFrontends(frontends)) return;
@@ -170,7 +173,6 @@ export class LbController {
     this.#kernelDirector.keepOnly(names);
     this.#tally.keepOnly(frontends);
     if (!this.#started) {
-      atOnce(this.#kernelDirector.flushStale());
       this.#changed();
       return;
     }

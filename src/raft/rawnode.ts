@@ -98,6 +98,14 @@ export class RawNode {
     this.#tracer = config.trace === undefined ? null : new Tracer(this.#core, config.trace);
   }
 
+  /**
+   * Returns the next of the stored entries that were committed before this start, or none. The
+   * driver may apply these before its first Ready, as in step 5, because they are already durable.
+   */
+  replay(): readonly Entry[] {
+    return this.#handOut();
+  }
+
   /** Handles a message that the codec has validated. `now` must be read after its receipt. */
   step(now: Millis, message: Message): void {
     this.#advanceTo(now);

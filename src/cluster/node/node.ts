@@ -4,6 +4,11 @@
  * requires (see raft/rawnode.ts): update the VIP, start the write, send messages, send the replies
  * that waited for the write, and apply committed entries.
  *
+ * The snapshot on disk can be much older than the log. A part of the agent that acted on the
+ * snapshot's state would remove rules and conntrack entries that clients still need. So the
+ * constructor replays the log, and no caller can ever see a state from before that. The replay
+ * needs no other member.
+ *
  * All I/O goes through ports, so the simulator runs the same code as the agent.
  */
 
@@ -103,6 +108,7 @@ export class ClusterNode {
   #removedState: ClusterView['state'] | null = null;
   #state: 'new' | 'running' | 'stopped' = 'new';
 
+  /** @throws OperatingError `entry-unknown` or `data-newer`, if the log cannot be replayed */
   constructor(options: NodeOptions, ports: NodePorts) {
     const transport: NodePorts['transport'] = {
       send: (message) => {
@@ -161,7 +167,16 @@ export class ClusterNode {
       due: () => this.#run(() => this.#raw.tick(clock.now())),
     });
     this.#startedAt = clock.now();
+    // Listeners are called when the view differs from this one, so `start` reports the replay.
     this.#published = this.view();
+    this.#replay();
+  }
+
+  #replay(): void {
+    for (let entries = this.#raw.replay(); entries.length > 0; entries = this.#raw.replay()) {
+      for (const entry of entries) this.#apply(entry);
+    }
+    this.#configureCore(this.#machine.state);
   }
 
   start(): void {
@@ -622,12 +637,16 @@ export class ClusterNode {
   /** Applies the new state to Raft and the transport. */
   #stateChanged(): void {
     const state = this.#activeState();
+    this.#configureCore(state);
+    this.#peers.set(state);
+    const isDrained = memberById(state, this.#selfId)?.draining === true;
+    if (this.#turn.endsWithDrain(isDrained)) this.#reportEligibility();
+  }
+
+  #configureCore(state: ClusterView['state']): void {
     this.#timing.setSpec(state.spec.timing);
     this.#raw.setTiming(this.#timing.timing);
-    const self = memberById(state, this.#selfId);
-    this.#raw.setPriority(self?.priority ?? 0);
-    this.#peers.set(state);
-    if (this.#turn.endsWithDrain(self?.draining === true)) this.#reportEligibility();
+    this.#raw.setPriority(memberById(state, this.#selfId)?.priority ?? 0);
   }
 
   #publish(): void {

@@ -26,9 +26,9 @@ import type { PoolInterfaces } from './pool-interfaces.ts';
 const TAKEOVER_MS: Millis = 2_000;
 const POLL_MS: Millis = 20;
 /**
- * The cluster state may not show all of the previous agent's sole VIPs yet, because this agent is
- * still replaying the log. The agent waits this long for the missing VIPs to appear, and then takes
- * over only those that the state shows.
+ * The cluster state may not show all of the previous agent's sole VIPs yet, because a killed agent
+ * may not have stored its last commit index. The agent waits this long for the missing VIPs to
+ * appear, and then takes over only those that the state shows.
  */
 const CATCH_UP_MS: Millis = 1_000;
 /**
@@ -181,8 +181,8 @@ export class Takeover {
   }
 
   /**
-   * Waits until the agent has replayed its log: until the cluster state has stopped changing, and
-   * shows all of the previous agent's VIPs as sole.
+   * Waits until the cluster state has stopped changing, and shows all of the previous agent's VIPs
+   * as sole.
    */
   #awaitState(): void {
     const { clock, state } = this.#deps;

@@ -239,11 +239,16 @@ export class TestCluster {
   }
 
   restart(id: NodeId): void {
+    this.reopen(id).start();
+  }
+
+  /** Creates a new node from the host's disk, without starting it. */
+  reopen(id: NodeId): ClusterNode {
     const host = this.host(id);
     host.running = true;
     host.fatal = null;
     host.node = makeNode(this, host, this.clock);
-    host.node.start();
+    return host.node;
   }
 
   cut(from: NodeId, to: NodeId): void {

@@ -118,7 +118,7 @@ function stage(readMs = 0) {
 }
 
 describe('Duties', () => {
-  it('has the frontends of the replayed state at the start, however slow the host is', () => {
+  it('has the frontends of the latest state at the start, however slow the host is', () => {
     const { balanced, duties, node, state: replay } = stage(100);
     const vips = [{ address: '10.0.0.100', interface: null }];
     const spec = defaultSpec({ vips, vipPort: 6443, backendPort: 6443, frontends: [] });

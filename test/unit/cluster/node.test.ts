@@ -257,6 +257,31 @@ test('a restarted node finds its state again', async () => {
   }
 });
 
+for (const [log, edits] of [
+  ['an uncompacted', 3],
+  ['a compacted', 63],
+] as const) {
+  test(`a node with ${log} log has its last state before it starts, without a quorum`, async () => {
+    const cluster = new TestCluster();
+    await cluster.grown();
+    const { spec } = cluster.node('n1').view().state;
+    for (let port = 1; port <= edits; port++) {
+      const frontends = spec.frontends.map((frontend) => ({ ...frontend, port }));
+      const edited = { ...spec, frontends };
+      await cluster.propose({ type: 'set-spec', spec: edited, expectedRevision: null });
+    }
+    await cluster.clock.advance(200);
+    const last = cluster.node('n1').view();
+    await cluster.settled(cluster.node('n1').stop());
+    for (const id of ['n2', 'n3']) cluster.kill(id);
+
+    const node = cluster.reopen('n1');
+
+    assert.equal(node.view().state.spec.frontends[0]?.port, edits);
+    assert.ok(node.view().appliedIndex >= last.appliedIndex);
+  });
+}
+
 test('the log is compacted, and a node that was down gets a snapshot', async () => {
   const cluster = new TestCluster();
   await cluster.grown();

@@ -371,6 +371,17 @@ suite('dataPath nftables', () => {
     assert.deepEqual(released, [`release ${ASKED.address}`]);
   });
 
+  test('ends nothing before its start, and then goes by the last frontends', async () => {
+    const world = new World();
+    world.formerlyRelayed.add(AUTO.address);
+    world.controller.set({ frontends: [{ ...AUTO, port: AUTO.port + 1 }] });
+    assert.equal(world.forwarder.log.length, 0);
+    await world.begin(AUTO);
+
+    const released = world.forwarder.log.filter((line) => line.startsWith('release'));
+    assert.deepEqual(released, [`release ${AUTO.address} ${AUTO.port}`]);
+  });
+
   test("keeps a previous relay's connections before the relay state is known", async () => {
     const world = new World();
     world.formerlyRelayed.add(AUTO.address);
