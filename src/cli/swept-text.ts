@@ -1,6 +1,10 @@
 /** Formats what `cleanup` and `reset` have done, one line per item. */
 import { abridged } from '../base/words.ts';
 
+const spreadingText =
+  "kept the Service VIP responder, which passes spread Services' connections on to their nodes; " +
+  '`holdfast cleanup --host` removes it';
+
 export function sweptText(done: {
   readonly removed: readonly string[];
   readonly restored?: readonly string[];
@@ -8,6 +12,7 @@ export function sweptText(done: {
   readonly inUse?: readonly string[];
   readonly mute?: readonly string[];
   readonly kept?: readonly string[];
+  readonly isSpreading?: true;
 }): string {
   const { removed, restored = [], failed = [], inUse = [], mute = [], kept = [] } = done;
   const lines = [
@@ -17,6 +22,7 @@ export function sweptText(done: {
     ...(inUse.length > 0 ? [`kept what containers on this host may need: ${abridged(inUse)}`] : []),
     ...(mute.length > 0 ? [keptText(mute)] : []),
     ...(kept.length > 0 ? [soleText(kept)] : []),
+    ...(done.isSpreading ? [spreadingText] : []),
   ];
   return lines.map((line) => `${line}\n`).join('');
 }

@@ -32,6 +32,7 @@ import { RELAY_TABLE } from './relay/rules.ts';
 import { limitEgress } from './responder/egress.ts';
 import { removeResponder } from './responder/responder.ts';
 import { soleRecord } from './responder/sole-record.ts';
+import { spreadMarker } from './responder/spread-marker.ts';
 
 export interface SweepOptions {
   /**
@@ -44,15 +45,22 @@ export interface SweepOptions {
    * and NDP for Service VIPs in the kernel, stays in place.
    */
   readonly kept?: readonly string[];
+  /**
+   * Keeps the responder even without such VIPs. Set this if a killed agent was spreading
+   * connections. Until its VIPs have moved, clients still send this host the packets of other
+   * nodes' connections, and the service proxy would reset them unless the responder passes them on.
+   */
+  readonly isSpreading?: boolean;
 }
 
 /** Returns descriptions of what was removed. Addresses are removed before their fence. */
-export function sweep({ fencesStay = false, kept = [] }: SweepOptions = {}): string[] {
+export function sweep(options: SweepOptions = {}): string[] {
+  const { fencesStay = false, kept = [], isSpreading = false } = options;
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   removeLinkTestRoutes();
   return [
     ...sweepAddresses(socket),
-    ...(kept.length > 0 ? limitEgress(kept) : removeResponder()),
+    ...(kept.length > 0 || isSpreading ? limitEgress(kept) : removeResponder()),
     ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
     // The table of the `arp` family blocks ARP requests for VIPs on other links. That makes it part
     // of the fence, so it stays if the fences do.
@@ -75,6 +83,8 @@ export interface Swept {
   readonly mute?: readonly string[];
   /** Service VIPs that no other member can hold, and that the kernel still serves. */
   readonly kept?: readonly string[];
+  /** Set if the responder stays because it passes the connections of spread Services on. */
+  readonly isSpreading?: true;
 }
 
 /**
@@ -86,9 +96,15 @@ export function sweepAfterAgent(dataDir: string): Swept {
   const vips = sweepVips();
   const mute = recordedUnmanaged(dataDir);
   const kept = soleRecord(dataDir).left();
-  const swept = sweep({ fencesStay: mute.length > 0, kept });
+  const isSpreading = spreadMarker(dataDir).isLeftSpreading();
+  const swept = sweep({ fencesStay: mute.length > 0, kept, isSpreading });
   const removed = [...vips, ...swept, ...stopRetryingLocalClients()];
-  return { removed, ...(mute.length > 0 && { mute }), ...(kept.length > 0 && { kept }) };
+  return {
+    removed,
+    ...(mute.length > 0 && { mute }),
+    ...(kept.length > 0 && { kept }),
+    ...(isSpreading && { isSpreading }),
+  };
 }
 
 /**
