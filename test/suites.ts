@@ -146,6 +146,7 @@ export const core: Suite = {
     'lab/failover/failover',
     'lab/membership/upgrade-from-releases',
     'lab/observability/verdict',
+    'lab/services/cilium',
     'lab/services/continuity',
     'lab/services/speakers',
     'setup/npm',

@@ -32,7 +32,7 @@ const ATOMICS: readonly number[] = [0xc3, 0xdb];
 const FRAME_POINTER = 10;
 
 export function listSources(): string[] {
-  return globSync('src/**/*.bpf.c', { cwd: root }).map((path) => join(root, path));
+  return globSync('{src,test}/**/*.bpf.c', { cwd: root }).map((path) => join(root, path));
 }
 
 export function generatedPath(source: string): string {

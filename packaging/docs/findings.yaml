@@ -226,6 +226,8 @@ spread-member-left-out: >-
   Yes, if the pods on the other nodes can carry the load.
 cordon-keeps-vips: >-
   Yes, until you stop that node. Its VIPs are still served.
+cilium-table-unreadable: >-
+  Yes, until you restart or upgrade the agents. Clients are served, but Service VIPs are not rebalanced. See [Cilium](../guides/cilium.md#what-works).
 cilium-device-missing: >-
   Only if this host holds no VIP of that pool. Cilium does not forward the clients that arrive on that interface.
 cannot-hold-services: >-

@@ -38,7 +38,7 @@ export interface ClusterMemberDeps
       'responders' | 'ipOf' | 'openClaimSource' | 'avoidedIds' | 'probePort' | 'probeAgent'
     >,
     Omit<LocalVipsDeps, 'view' | 'promiseMs' | 'onChange' | 'placeLater' | 'extender'>,
-    Pick<ProxyWatchDeps, 'httpGet'>,
+    Pick<ProxyWatchDeps, 'httpGet' | 'whyCiliumIsUnreadable'>,
     Pick<UntranslatedFlowsDeps, 'endUntranslated'>,
     Pick<DutiesDeps, 'balance'> {
   readonly options: NodeOptions;

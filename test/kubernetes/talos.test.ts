@@ -47,7 +47,7 @@ test('the recipe gives a valid control-plane configuration with the static pod',
   assert.equal(secret.permissions, 0o600);
   assert.deepEqual(
     new Set(hostPaths.map(({ path }: { path: string }) => path)),
-    new Set([secret.path, '/var/lib/holdfast', '/proc/sys/net', '/dev/net']),
+    new Set([secret.path, '/var/lib/holdfast', '/proc/sys/net', '/dev/net', '/sys/fs/bpf']),
   );
   assert.ok(!read('worker.yaml').includes(secret.content));
 });

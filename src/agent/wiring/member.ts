@@ -19,6 +19,7 @@ import { endUntranslated } from '../../linux/netlink/untranslated.ts';
 import { createClaimSource } from '../../linux/packets/claim-source.ts';
 import { createPacketLink } from '../../linux/packets/packet-link.ts';
 import { isHostShuttingDown } from '../../linux/process/systemd.ts';
+import { whyCiliumIsUnreadable } from '../../linux/responder/cilium-connections.ts';
 import { ebpfResponders } from '../../linux/responder/responder.ts';
 import { soleRecord } from '../../linux/responder/sole-record.ts';
 import { spreadMarker } from '../../linux/responder/spread-marker.ts';
@@ -108,6 +109,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     },
     ipOf: (host) => c.addresses.ipOf(host),
     httpGet,
+    whyCiliumIsUnreadable,
     endUntranslated,
     source: createClaimSource(clock, unsolicitedClaimant),
     openClaimSource: () => createClaimSource(clock, unsolicitedClaimant),

@@ -110,6 +110,7 @@ export function wireSources(c: Components): FactSources {
       ...proxyAlarms({
         ...c.node.view(),
         kind: c.member.proxyWatch.kind(),
+        whyUnreadable: c.member.proxyWatch.whyUnreadable(),
         places: () => c.member.serviceVips.places(),
         hasForeignProgram,
       }),

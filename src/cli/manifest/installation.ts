@@ -11,6 +11,7 @@ import { resourceApiVersion } from '../../services/resources/kinds.ts';
 import {
   agentContainer,
   agentEnv,
+  ciliumMount,
   hostPath,
   labels,
   linuxNodes,
@@ -225,7 +226,7 @@ function wipingDaemonSet(role: Role): object {
 
 function daemonSet(role: Role, flags: readonly unknown[]): object {
   const spec = {
-    ...podWith(container(role, flags), mounts()),
+    ...podWith(container(role, flags), [...mounts(), { ...ciliumMount, condition: runsCilium }]),
     serviceAccountName: `holdfast-${role}`,
     automountServiceAccountToken: true,
     terminationGracePeriodSeconds: PRE_STOP_SECONDS + STOP_SECONDS,

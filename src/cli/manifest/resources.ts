@@ -7,7 +7,7 @@ import { dirname } from 'node:path';
 import type { Endpoint } from '../../config/endpoint.ts';
 import { type Paths, pathsFor } from '../../config/paths.ts';
 import { supervisor } from './image.ts';
-import type { Expression } from './template.ts';
+import { type Expression, when } from './template.ts';
 
 /** A file on each host, or the key `secret` of a Kubernetes Secret. */
 export type SecretSource = { readonly file: string } | { readonly name: string };
@@ -28,7 +28,21 @@ export interface Mount {
   readonly mountPath: string;
   readonly readOnly?: true;
   readonly source: object;
+  /** The pod gets the mount only if this is true when the chart is rendered. */
+  readonly condition?: Expression;
 }
+
+/**
+ * Where Cilium pins its connection tables. The kernel creates this directory if it has eBPF, as
+ * Cilium requires. Mount propagation is not requested, because a pod that asks for it does not
+ * start on a host whose mounts are private.
+ */
+export const ciliumMount: Mount = {
+  name: 'bpf',
+  mountPath: '/sys/fs/bpf',
+  readOnly: true,
+  source: hostPath('/sys/fs/bpf', 'Directory'),
+};
 
 export const labels = { 'app.kubernetes.io/name': 'holdfast' };
 export const linuxNodes = { 'kubernetes.io/os': 'linux' };
@@ -90,7 +104,8 @@ function podSpec(workload: Workload, containerFields: object): object {
     resources: { requests: { cpu: '250m', memory: '128Mi' } },
     ...containerFields,
   };
-  return podWith(container, mountsOf(workload));
+  // These manifests are written before there is a cluster to ask whether it runs Cilium.
+  return podWith(container, [...mountsOf(workload), ciliumMount]);
 }
 
 /** A pod spec for the agent's container, with these mounts and those that every agent needs. */
@@ -107,7 +122,11 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
     { name: 'tun', mountPath: '/dev/net', source: hostPath('/dev/net', 'DirectoryOrCreate') },
     { name: 'tmp', mountPath: '/tmp', source: { emptyDir: {} } },
   ];
-  const volumeMounts = mounts.map(({ source: _source, ...mount }) => mount);
+  const forEachMount = (render: (mount: Omit<Mount, 'condition'>) => object): unknown[] =>
+    mounts.map(({ condition, ...mount }) =>
+      condition === undefined ? render(mount) : when(condition, render(mount)),
+    );
+  const volumeMounts = forEachMount(({ source: _source, ...mount }) => mount);
   return {
     hostNetwork: true,
     priorityClassName: 'system-node-critical',
@@ -118,7 +137,7 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
     enableServiceLinks: false,
     terminationGracePeriodSeconds: 15,
     containers: [{ ...container, volumeMounts }],
-    volumes: mounts.map(({ name, source }) => ({ name, ...source })),
+    volumes: forEachMount(({ name, source }) => ({ name, ...source })),
   };
 }
 

@@ -242,8 +242,18 @@ export const serviceCodes = {
     severity: 'advice',
     scope: 'host',
     sharedBy: 'any',
-    meaning: 'A cordoned Node keeps its Service VIPs, because its service proxy is not kube-proxy.',
+    meaning: 'A cordoned Node keeps its Service VIPs, because its connections cannot be listed.',
     remedy: anywhere('run `holdfast member drain {subject}` before you stop it'),
+  },
+  'cilium-table-unreadable': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "The agent cannot read Cilium's connection table.",
+    remedy: anywhere(
+      "leave Cilium's `bpf.root` at /sys/fs/bpf; mount that directory in Holdfast's pods, as " +
+        '`helm upgrade` does once Cilium runs; if the layout is unknown, upgrade Holdfast',
+    ),
   },
   'cilium-device-missing': {
     severity: 'advice',

@@ -4,6 +4,7 @@
  * of linux/bpf.h.
  */
 import { openSync } from 'node:fs';
+import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
 import {
   addressOf,
@@ -27,6 +28,7 @@ const Command = {
   mapDelete: 3,
   mapNextKey: 4,
   programLoad: 5,
+  objectGet: 7,
   programAttach: 8,
   programDetach: 9,
   programTestRun: 10,
@@ -90,6 +92,7 @@ export const Tcx = { ingress: TCX_INGRESS, egress: TCX_EGRESS } as const;
 
 const BPF_EXIST = 2;
 const BPF_F_NO_PREALLOC = 1;
+const BPF_F_RDONLY = 1 << 3;
 
 export interface MapShape {
   readonly type: (typeof MapType)[keyof typeof MapType];
@@ -203,20 +206,8 @@ export function readMap(
   /** Selects by the value at `offset`, before anything is allocated for the entry. */
   keep: (values: Buffer, offset: number) => boolean = () => true,
 ): readonly (readonly [key: Buffer, value: Buffer])[] {
-  const cursor = Buffer.alloc(8);
-  const keys = Buffer.alloc(maxEntries * keyBytes);
-  const values = Buffer.alloc(maxEntries * valueBytes);
-  const attributes = Buffer.alloc(56);
-  attributes.writeBigUInt64LE(addressOf(cursor), 8);
-  attributes.writeBigUInt64LE(addressOf(keys), 16);
-  attributes.writeBigUInt64LE(addressOf(values), 24);
-  attributes.writeUInt32LE(maxEntries, 32);
-  attributes.writeUInt32LE(map, 36);
-  // ENOENT marks the end of the map; the count is still valid.
-  unless([Errno.ENOENT], () => {
-    bpf(Command.mapLookupBatch, attributes, 'list a BPF map', [cursor, keys, values]);
-  });
-  const count = attributes.readUInt32LE(32);
+  const [batch] = mapBatches({ fd: map, keyBytes, valueBytes }, maxEntries);
+  const { keys, values, count } = defined(batch, 'the first batch');
   const kept: number[] = [];
   for (let index = 0; index < count; index++) {
     if (keep(values, index * valueBytes)) kept.push(index);
@@ -225,6 +216,64 @@ export function readMap(
     keys.subarray(index * keyBytes, (index + 1) * keyBytes),
     values.subarray(index * valueBytes, (index + 1) * valueBytes),
   ]);
+}
+
+interface OpenMap extends Pick<MapShape, 'keyBytes' | 'valueBytes'> {
+  readonly fd: number;
+}
+
+/** The first `count` keys and values in these buffers. The next batch overwrites them. */
+interface MapBatch {
+  readonly keys: Buffer;
+  readonly values: Buffer;
+  readonly count: number;
+}
+
+/** Reads a hash map with one system call for each batch of at most `size` entries. */
+export function* mapBatches(map: OpenMap, size: number): Generator<MapBatch> {
+  const cursor = Buffer.alloc(8);
+  const keys = Buffer.alloc(size * map.keyBytes);
+  const values = Buffer.alloc(size * map.valueBytes);
+  const attributes = Buffer.alloc(56);
+  attributes.writeBigUInt64LE(addressOf(cursor), 8);
+  attributes.writeBigUInt64LE(addressOf(keys), 16);
+  attributes.writeBigUInt64LE(addressOf(values), 24);
+  attributes.writeUInt32LE(map.fd, 36);
+  for (let hasMore = true; hasMore; ) {
+    attributes.writeUInt32LE(size, 32);
+    // ENOENT marks the end of the map; the count is still valid.
+    hasMore = unless([Errno.ENOENT], () => {
+      bpf(Command.mapLookupBatch, attributes, 'list a BPF map', [cursor, keys, values]);
+    });
+    yield { keys, values, count: attributes.readUInt32LE(32) };
+    // The next call starts where this one has ended.
+    attributes.writeBigUInt64LE(addressOf(cursor), 0);
+  }
+}
+
+export interface PinnedMap extends OpenMap, Disposable {
+  readonly type: number;
+}
+
+/** Opens, for reading only, a map that another program has pinned in the BPF file system. */
+export function openPinnedMap(path: string): PinnedMap {
+  const name = Buffer.from(`${path}\0`);
+  const attributes = Buffer.alloc(16);
+  attributes.writeBigUInt64LE(addressOf(name), 0);
+  attributes.writeUInt32LE(BPF_F_RDONLY, 12);
+  using opened = new DisposableStack();
+  const fd = opened.adopt(bpf(Command.objectGet, attributes, `open ${path}`, [name]), closeFd);
+  // struct bpf_map_info: type, id, key size, value size.
+  const info = Buffer.alloc(16);
+  readInfo(fd, info, `query ${path}`);
+  const kept = opened.move();
+  return {
+    fd,
+    type: info.readUInt32LE(0),
+    keyBytes: info.readUInt32LE(8),
+    valueBytes: info.readUInt32LE(12),
+    [Symbol.dispose]: () => kept.dispose(),
+  };
 }
 
 export function deleteFromMap(map: number, key: Uint8Array): void {

@@ -1,8 +1,9 @@
 /**
- * Destroys a TCP socket of any local process, like `ss -K` (sock_diag, linux/inet_diag.h). The
- * process gets an error immediately, and its peer gets a valid reset.
+ * Lists and destroys the TCP sockets of all local processes, like `ss` and `ss -K` (sock_diag,
+ * linux/inet_diag.h). When a socket is destroyed, its process gets an error immediately, and its
+ * peer gets a valid reset.
  */
-import { parseIp } from '../../base/ip.ts';
+import { formatIp, parseIp } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import { Errno, unless } from '../libc.ts';
 import type { Endpoint } from './conntrack.ts';
@@ -71,6 +72,30 @@ export class SocketDiag {
     );
   }
 
+  /** Throws if the kernel cannot list TCP sockets, which it can be built without. */
+  requireTcp(): void {
+    const payload = listRequest(AF_INET, 0);
+    this.#socket.dump({ type: SOCK_DIAG_BY_FAMILY, payload, what: 'list sockets' });
+  }
+
+  /** Visits both ends of each connected socket. Yields to the event loop after each page. */
+  async connected(visit: (own: Endpoint, other: Endpoint) => void): Promise<void> {
+    for (const family of [AF_INET, AF_INET6]) {
+      const payload = listRequest(family, CONNECTED_STATES);
+      const request = { type: SOCK_DIAG_BY_FAMILY, payload, what: 'list sockets' };
+      await this.#socket.dumpInTurns(request, (socket) => {
+        const id = socket.payload.subarray(ANSWER_ID);
+        // An IPv6 socket shows the ends of an IPv4 connection as mapped addresses.
+        const addressAt = (at: number): string =>
+          formatIp(id.subarray(at, at + (family === AF_INET ? 4 : 16))).replace(/^::ffff:/, '');
+        visit(
+          { address: addressAt(4), port: id.readUInt16BE(0) },
+          { address: addressAt(20), port: id.readUInt16BE(2) },
+        );
+      });
+    }
+  }
+
   /** Aborts the connections that have one of these addresses at both ends. */
   *destroyLooped(addresses: readonly string[]): Work {
     for (let at = 0; at < addresses.length; at += ADDRESSES_PER_DUMP) {
@@ -81,9 +106,7 @@ export class SocketDiag {
   }
 
   *#destroyLooped(family: number, filter: Buffer): Work {
-    const request = Buffer.alloc(REQUEST_BYTES);
-    request.set([family, IPPROTO_TCP]);
-    request.writeUInt32LE(CONNECTED_STATES, 4);
+    const request = listRequest(family, CONNECTED_STATES);
     const payload = Buffer.concat([request, attribute(INET_DIAG_REQ_BYTECODE, filter)]);
     const sockets = this.#socket.dump({ type: SOCK_DIAG_BY_FAMILY, payload, what: 'list sockets' });
     yield;
@@ -101,6 +124,17 @@ export class SocketDiag {
   close(): void {
     this.#socket.close();
   }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+}
+
+function listRequest(family: number, states: number): Buffer {
+  const request = Buffer.alloc(REQUEST_BYTES);
+  request.set([family, IPPROTO_TCP]);
+  request.writeUInt32LE(states, 4);
+  return request;
 }
 
 function requestFor(own: Endpoint, other: Endpoint): Buffer {

@@ -4,8 +4,8 @@
  * handover, the packet travels along a *ring* of the VIP's former holders. With `spread`, the code
  * *searches* for the connection by asking one member after another.
  *
- * This file maintains the eBPF maps. It also copies this host's own connections from conntrack into
- * the map `flows`, so that the code knows which packets to keep.
+ * This file maintains the eBPF maps. It also copies this host's own connections from conntrack, and
+ * from Cilium if that runs here, into the map `flows`. The code then knows which packets to keep.
  */
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
@@ -28,6 +28,7 @@ import { Errno, unless } from '../libc.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { u32 } from '../netlink/message.ts';
 import { monotonicNow } from '../process/clock.ts';
+import { CiliumConnections } from './cilium-connections.ts';
 
 const HANDOVERS: MapShape = {
   type: MapType.hash,
@@ -59,6 +60,9 @@ const [OPENED, CLOSED] = [40, 48];
 const TICK_MS: Millis = 2 ** 30 / 1e6;
 const KEYS_PER_TURN = 2_048;
 
+/** What conntrack and Cilium both tell of a connection. */
+type Listed = Pick<Connection, 'client' | 'to' | 'answers' | 'state' | 'isAnswered'>;
+
 interface Tracked {
   readonly id: number;
   readonly link: HandoverLink;
@@ -80,6 +84,7 @@ export class EbpfHandovers implements HandoverTable {
   readonly #attach: (index: number) => void;
   readonly #egressVips: () => ReadonlySet<string>;
   readonly #tracked = new Map<string, Tracked>();
+  readonly #cilium = new CiliumConnections();
   #conntrack: Conntrack | null = null;
   #lastId = 0;
 
@@ -99,9 +104,8 @@ export class EbpfHandovers implements HandoverTable {
   }
 
   async hasConnections(address: string): Promise<boolean> {
-    this.#conntrack ??= new Conntrack();
     let isOpen = false;
-    await this.#conntrack.to(address, 'tcp', ({ state, isAnswered }) => {
+    await this.#listInbound(address, ({ state, isAnswered }) => {
       // Only answered connections count. A stray packet of a connection that this host has lost
       // also creates a conntrack entry, but gets no answer.
       isOpen ||= state === 'open' && isAnswered;
@@ -178,17 +182,18 @@ export class EbpfHandovers implements HandoverTable {
       addresses.add(defined(vips.get(entry[1].readUInt32LE(0)), 'a VIP'));
     }
     const translated = new Set<string | undefined>();
-    const keepOpen = (connection: Connection, key: Buffer): void => {
+    const keepOpen = (connection: Listed, key: Buffer): void => {
       const { to, answers } = connection;
       if (answers.address !== to.address) translated.add(to.address);
       if (connection.state === 'open') idle.delete(key.toString('latin1'));
     };
     await this.#list([...addresses], keepOpen);
-    // These idle connections are missing from conntrack. They may still be open, because some
-    // service proxies do not use conntrack. For a VIP with `spread`, removing an open one from the
-    // map is harmless, because the search finds it again by its hash. In a handover, its packets
-    // would be passed on to other members and it would be reset. So there it is removed only if
-    // conntrack has NAT entries for the VIP, which shows that the proxy does use conntrack.
+    // These idle connections were not listed. They may still be open: some service proxies do not
+    // use conntrack, and Cilium forgets a connection after about two idle hours. For a VIP with
+    // `spread`, removing an open one from the map is harmless, because the search finds it again by
+    // its hash. In a handover, its packets would be passed on to other members and it would be
+    // reset. So there it is removed only if conntrack has NAT entries for the VIP, which shows that
+    // the proxy does use conntrack.
     const hasEnded = ([, value]: readonly [Buffer, Buffer]): boolean =>
       isSpread || translated.has(vips.get(value.readUInt32LE(0)));
     return this.#remove([...idle.values()].filter(hasEnded));
@@ -200,12 +205,12 @@ export class EbpfHandovers implements HandoverTable {
    */
   async #list(
     addresses: readonly string[],
-    visit: (connection: Connection, key: Buffer) => void,
+    visit: (connection: Listed, key: Buffer) => void,
   ): Promise<void> {
     this.#conntrack ??= new Conntrack();
     const conntrack = this.#conntrack;
-    const inbound = (it: Connection): void => visit(it, flowOf(it.client, it.to));
-    await Promise.all(addresses.map((address) => conntrack.to(address, 'tcp', inbound)));
+    const inbound = (it: Listed): void => visit(it, flowOf(it.client, it.to));
+    await Promise.all(addresses.map((address) => this.#listInbound(address, inbound)));
     const sources = this.#egressVips().intersection(new Set(addresses));
     const isOutbound = ({ returnsTo }: Connection, protocol: string): boolean =>
       protocol === 'tcp' && sources.has(returnsTo.address);
@@ -213,6 +218,14 @@ export class EbpfHandovers implements HandoverTable {
       for (const it of await conntrack.find(family, 'answered', isOutbound))
         visit(it, flowOf(it.answers, it.returnsTo));
     }
+  }
+
+  async #listInbound(address: string, visit: (connection: Listed) => void): Promise<void> {
+    this.#conntrack ??= new Conntrack();
+    await Promise.all([
+      this.#conntrack.to(address, 'tcp', visit),
+      this.#cilium.to(address, (it) => visit({ ...it, answers: it.to, state: 'open' })),
+    ]);
   }
 
   *#remove(entries: Iterable<readonly [Buffer, Buffer]>): Work {

@@ -1,6 +1,6 @@
 /**
  * The *service proxy* forwards a Service's packets to its pods. It is usually kube-proxy. This file
- * raises the alarms for two problems that arise with another proxy, such as Cilium. Pure.
+ * raises the alarms for the problems that arise with another proxy, such as Cilium. Pure.
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { count } from '../../base/words.ts';
@@ -16,6 +16,8 @@ export interface ProxyFacts {
   readonly selfId: NodeId;
   /** Which service proxy runs on this host; undefined until the first probe. */
   readonly kind: ProxyKind | undefined;
+  /** If the proxy is Cilium and the agent cannot list its connections, the reason. */
+  readonly whyUnreadable: string | null;
   readonly places: () => Pick<PoolInterfaces, 'place' | 'links'>;
   /**
    * Whether an eBPF program other than Holdfast's handles the packets that arrive on the interface.
@@ -25,9 +27,19 @@ export interface ProxyFacts {
 
 export function proxyAlarms(
   facts: ProxyFacts,
-): readonly Alarm<'cordon-keeps-vips' | 'cilium-device-missing'>[] {
+): readonly Alarm<'cordon-keeps-vips' | 'cilium-device-missing' | 'cilium-table-unreadable'>[] {
   if (facts.kind === undefined || facts.kind === 'kube-proxy') return [];
-  return [...keptVips(facts), ...(facts.kind === 'cilium' ? missingDevices(facts) : [])];
+  if (facts.kind === 'unknown') return keptVips(facts);
+  const unlisted = facts.whyUnreadable === null ? [] : [...keptVips(facts), unreadableTable(facts)];
+  return [...unlisted, ...missingDevices(facts)];
+}
+
+function unreadableTable(facts: ProxyFacts): Alarm<'cilium-table-unreadable'> {
+  const name = memberById(facts.state, facts.selfId)?.name ?? facts.selfId;
+  const message =
+    `${name} cannot list Cilium's connections, so a restart of the agents can reset connections ` +
+    `to Services: ${facts.whyUnreadable}`;
+  return { code: 'cilium-table-unreadable', subject: name, message };
 }
 
 /**
@@ -45,7 +57,7 @@ function keptVips({ state, selfId, kind }: ProxyFacts): Alarm<'cordon-keeps-vips
   const name = memberById(state, selfId)?.name ?? selfId;
   const why =
     kind === 'cilium'
-      ? "Cilium's connections are not in the conntrack table"
+      ? "its agent cannot list Cilium's connections"
       : "kube-proxy's metrics do not answer at 127.0.0.1:10249";
   const message =
     `${name} is cordoned but keeps ${count(held.length, 'Service VIP')}: ${why}, so a move ` +

@@ -42,6 +42,8 @@ export interface ProxyWatchDeps {
   /** Absent in simulations. Nothing is then probed or reported. */
   readonly httpGet?: HttpGet;
   readonly hasInterface?: (name: string) => boolean;
+  /** Why the agent cannot list Cilium's connections, or null. Called only where Cilium runs. */
+  readonly whyCiliumIsUnreadable?: () => string | null;
 }
 
 export type ProxyKind = 'kube-proxy' | 'cilium' | 'unknown';
@@ -81,6 +83,8 @@ interface Evidence {
   /** Set by {@link ProxyWatch.hasLeftIpvsMode}, and cleared when kube-proxy is asked. */
   needsMode: boolean;
   kind?: ProxyKind;
+  /** The last result of `whyCiliumIsUnreadable`; absent with any other proxy. */
+  whyUnreadable?: string | null | undefined;
   timer: Timer | null;
 }
 
@@ -148,18 +152,23 @@ export class ProxyWatch {
     return this.#evidence?.kind;
   }
 
-  /**
-   * Whether the proxy is known to keep its connections in conntrack. To keep connections alive when
-   * a VIP moves, the agent must list them. It cannot list those of an eBPF proxy such as Cilium,
-   * which has tables of its own.
-   */
+  /** Whether the proxy is known to keep its connections in conntrack, which Cilium does not. */
   usesConntrack(): boolean {
     return this.kind() === 'kube-proxy';
   }
 
-  /** Like {@link usesConntrack}, but undefined for a proxy that is not recognized. */
+  /**
+   * Whether the agent can list the proxy's connections, as it must in order to keep them alive when
+   * a VIP returns to this host. Undefined for a proxy that is not recognized.
+   */
   knownConntrackUse(): boolean | undefined {
-    return { 'kube-proxy': true, cilium: false, unknown: undefined }[this.kind() ?? 'unknown'];
+    const cilium = this.#evidence?.whyUnreadable === null;
+    return { 'kube-proxy': true, cilium, unknown: undefined }[this.kind() ?? 'unknown'];
+  }
+
+  /** If the proxy is Cilium and the agent cannot list its connections, the reason. */
+  whyUnreadable(): string | null {
+    return this.#evidence?.whyUnreadable ?? null;
   }
 
   /**
@@ -203,6 +212,8 @@ export class ProxyWatch {
     });
     if (evidence.isKubeProxy) evidence.kind = 'kube-proxy';
     else evidence.kind = this.#deps.hasInterface?.(ciliumInterface) ? 'cilium' : 'unknown';
+    evidence.whyUnreadable =
+      evidence.kind === 'cilium' ? this.#deps.whyCiliumIsUnreadable?.() : undefined;
     const hasRules = before === 'ready' || before === 'failing';
     const health = seen !== 'ready' && hasRules ? 'failing' : seen;
     if (health === before) return;

@@ -1,6 +1,7 @@
 /**
  * k3s's ServiceLB and Cilium, as stand-ins: their objects in a real API server and, in place of
- * kube-proxy, the interface `cilium_host` and a rule that takes port 80 to the node's own pod.
+ * kube-proxy, the interface `cilium_host` and a rule that takes port 80 to the node's own pod. The
+ * agents find no connection table of Cilium's here; cilium.test.ts has one.
  */
 import assert from 'node:assert/strict';
 import { dirname } from 'node:path';
@@ -149,6 +150,7 @@ test('a Local Gateway is served, says why a cordon keeps it, and does not move b
     },
     { everyMs: 500, what: 'the warning in a healthy status', saw: () => status?.warnings },
   );
+  assert.match(`${status?.warnings}`, /cannot list Cilium's .*cilium_ct4_global does not exist/);
   await asAdmin(`kubectl uncordon ${first}`);
 
   const moveFrom = async (holder: string): Promise<string> => {

@@ -22,7 +22,10 @@ test('the pod passes on the bootstrap flags and mounts the host paths', async ()
     '--frontend=443',
   ]);
   const paths = new Set(spec.volumes?.flatMap(({ hostPath }) => hostPath?.path ?? []));
-  assert.deepEqual([...paths], ['/srv/vip', '/srv/key', '/proc/sys/net', '/dev/net']);
+  assert.deepEqual(
+    [...paths],
+    ['/srv/vip', '/srv/key', '/sys/fs/bpf', '/proc/sys/net', '/dev/net'],
+  );
 });
 
 test('the pod has the capabilities of the unit, except CAP_CHOWN', async () => {

@@ -288,6 +288,7 @@ test("a pool's interface without Cilium's program is reported, once the uplink h
       state: connected(),
       selfId: 'a',
       kind,
+      whyUnreadable: null,
       places: () => places,
       hasForeignProgram: (link) => attached.includes(link),
     }).map(({ subject }) => subject);

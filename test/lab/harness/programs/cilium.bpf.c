@@ -1,0 +1,43 @@
+/*
+ * Records the connections to port 80 as Cilium records those to a Service: in a map for each IP
+ * family, with Cilium's layout. cilium-child.ts loads it, as root.
+ */
+#include "../../../../src/linux/responder/packet.h"
+
+#define SERVICE_PORT 80
+#define TUPLE_F_SERVICE 4
+/* The flags of an entry. They are the upper half of its fifth word. */
+#define CLOSING (3ULL << 32)
+#define SEEN_NON_SYN (16ULL << 32)
+
+extern struct bpf_map table4;
+extern struct bpf_map table6;
+
+SEC("tc")
+int cilium(struct __sk_buff *skb) {
+  struct packet packet = {};
+  bool is_ip = has_ipv6(skb) || skb->protocol == bpf_htons(ETH_P_IP);
+  if (!is_ip || !parse_packet(skb, &packet) || packet.protocol != IPPROTO_TCP ||
+      packet.flow.ports >> 16 != bpf_htons(SERVICE_PORT))
+    return TC_ACT_UNSPEC;
+  /* A key has the VIP, the client's address, both ports, the protocol and the kind of entry. */
+  __u64 rest = pack_u32(packet.flow.ports, IPPROTO_TCP | TUPLE_F_SERVICE << 8);
+  struct ip_address client = packet.flow.client;
+  __u64 key[5] = {pack_u32(load_be32(skb, offsetof(struct iphdr, daddr)), client.half[1] >> 32),
+                  rest, client.half[0], client.half[1], rest};
+  __u64 entry[7] = {};
+  if (!(packet.flags & TCP_SYN))
+    entry[4] = SEEN_NON_SYN | (packet.flags & (TCP_FIN | TCP_RST) ? CLOSING : 0);
+  struct bpf_map *table = &table4;
+  if (has_ipv6(skb)) {
+    struct ip_address vip = load_ipv6(skb, offsetof(struct ipv6hdr, daddr));
+    key[0] = vip.half[0];
+    key[1] = vip.half[1];
+    table = &table6;
+  }
+  const __u64 *known = bpf_map_lookup_elem(table, key);
+  if (known && !(packet.flags & TCP_SYN))
+    entry[4] |= known[4];
+  bpf_map_update_elem(table, key, entry, BPF_ANY);
+  return TC_ACT_UNSPEC;
+}
