@@ -50,11 +50,15 @@ export interface HandoverLink {
  * responder can pass the latter on. A VIP is *tracked* while its connections are recorded.
  */
 export interface HandoverTable {
-  /** From now on, records the connections that this host accepts for the VIP. */
+  /**
+   * From now on, records the connections that this host accepts for the VIP. Until the first call
+   * of {@link forward} or {@link SpreadTable.setPlan}, clients' packets of all other connections
+   * are dropped, so that TCP repeats them.
+   */
   track(address: string, link: HandoverLink): void;
   /** Also records the connections that this host accepted before {@link track} was called. */
   addExisting(address: string): Promise<void>;
-  /** Whether conntrack has an open TCP connection to the VIP. Also works for an untracked VIP. */
+  /** Whether this host has an open TCP connection to the VIP. Also works for an untracked VIP. */
   hasConnections(address: string): Promise<boolean>;
   /**
    * Sends the packets of connections that are not recorded here to the member with `mac`. With

@@ -104,6 +104,34 @@ for (const { vip, client, ttlAt } of families) {
     assert.deepEqual(await passedOn(segment(2, ACK)), []);
   });
 
+  test(`${vip}: a client's unknown connection is dropped until the table is ready`, async (t) => {
+    const chain = 'chain c { type filter hook prerouting priority raw; tcp sport 0 counter drop; }';
+    run(`nft table inet delivered { ${chain}; }`);
+    t.after(() => run('nft delete table inet delivered'));
+    const countDelivered = (): number =>
+      Number(/packets (\d+)/.exec(run('nft list table inet delivered'))?.[1]);
+    const isDelivered = async (frame: Buffer): Promise<boolean> => {
+      const before = countDelivered();
+      assert.deepEqual(await passedOn(frame), []);
+      return countDelivered() > before;
+    };
+    const link = { index: interfaceIndex('eth0'), mac };
+    const ownPlan = { epoch: 0, hasAffinity: false, macs: [mac], slots: new Uint8Array(0) };
+    const uses = [
+      { table: handovers, ttls: [15, 12], finish: () => handovers.forward(vip, null) },
+      { table: spreads, ttls: [240, 12], finish: () => spreads.setPlan(vip, ownPlan) },
+    ];
+    for (const { table, ttls, finish } of uses) {
+      withRights(UNIT_RIGHTS, () => table.track(vip, link));
+      for (const ttl of [64, 255]) assert.ok(!(await isDelivered(segment(2, ACK, ttl))));
+      for (const ttl of ttls) assert.ok(await isDelivered(segment(2, ACK, ttl)), 'from a member');
+      for (const flags of [SYN, ACK]) assert.ok(await isDelivered(segment(1, flags)), 'a new one');
+      finish();
+      assert.ok(await isDelivered(segment(2, ACK)));
+      table.untrack(vip);
+    }
+  });
+
   test(`${vip}: the reset that clears a server's TIME_WAIT follows its SYN`, async () => {
     begin();
     const reset = segment(6, RST);

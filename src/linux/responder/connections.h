@@ -22,6 +22,8 @@ struct handover {
   /* The next host of the ring. 0 only records connections. */
   __u64 next_mac;
   __u64 is_spread;
+  /* For a ring: set once `flows` has the host's older connections, and `next_mac` is chosen. */
+  __u64 is_steered;
   __u64 opened;
   __u64 closed;
 };

@@ -14,6 +14,19 @@
 #define MAX_HOPS 4
 
 /*
+ * Until the agent has listed this host's older connections, an unknown packet may belong to one of
+ * them or to another host, and a wrong guess would reset the connection. So a client's packet is
+ * dropped, and TCP sends it again. A packet that a member has passed on is delivered: this is how
+ * the previous holder sends this host's own connections back while the VIP returns.
+ */
+static __always_inline bool must_wait(const struct handover *handover, const struct spread *spread,
+                                      const struct packet *packet) {
+  if (packet->ttl < MIN_TTL + MAX_HOPS)
+    return false;
+  return handover->is_spread ? !spread && !has_search_ttl(packet) : !handover->is_steered;
+}
+
+/*
  * The verdict for a packet to `vip` that has passed the fence. `if_unknown` is the verdict for a TCP
  * packet whose connection is not recorded here, and that goes to no other member.
  */
@@ -43,5 +56,7 @@ static __always_inline int hand_over(struct __sk_buff *skb, struct handover *han
   if (packet.protocol != IPPROTO_TCP || packet.flags & IS_LATER_FRAGMENT ||
       is_local(handover, &packet))
     return TC_ACT_UNSPEC;
+  if (must_wait(handover, spread, &packet))
+    return TC_ACT_SHOT;
   return hop.mac ? pass_on(skb, handover, &packet, hop) : if_unknown;
 }

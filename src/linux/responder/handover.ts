@@ -34,7 +34,7 @@ const HANDOVERS: MapShape = {
   type: MapType.hash,
   name: 'holdfast_moved',
   keyBytes: KEY_BYTES,
-  valueBytes: 56,
+  valueBytes: 64,
   maxEntries: 4_352,
   growsOnDemand: true,
 };
@@ -55,7 +55,7 @@ const RECENT: MapShape = {
 };
 
 /** Offsets in struct handover. */
-const [OPENED, CLOSED] = [40, 48];
+const [OPENED, CLOSED] = [48, 56];
 /** The unit of time in `flows`. */
 const TICK_MS: Millis = 2 ** 30 / 1e6;
 const KEYS_PER_TURN = 2_048;
@@ -99,7 +99,7 @@ export class EbpfHandovers implements HandoverTable {
   track(address: string, link: HandoverLink, isSpread = false): void {
     const tracked = { id: ++this.#lastId, link, isSpread, added: 0, removed: 0 };
     this.#attach(link.index);
-    updateMap(this.maps.handovers, keyOf(address), entryOf(tracked, null));
+    updateMap(this.maps.handovers, keyOf(address), entryOf(tracked));
     this.#tracked.set(address, tracked);
   }
 
@@ -254,10 +254,11 @@ export function keyOf(address: string): Uint8Array {
   return defined(mappedIp(address), `address ${address}`);
 }
 
-/** struct handover */
-function entryOf({ id, link, isSpread }: Tracked, next: string | null): Buffer {
+/** struct handover. `next` is absent until the next hop has been chosen. */
+function entryOf({ id, link, isSpread }: Tracked, next?: string | null): Buffer {
   const fields = [u64(id), u64(link.index), macKey(link.mac), macKey(next ?? '')];
-  return Buffer.concat([...fields, u64(Number(isSpread))], HANDOVERS.valueBytes);
+  const flags = [isSpread, next !== undefined].map((flag) => u64(Number(flag)));
+  return Buffer.concat([...fields, ...flags], HANDOVERS.valueBytes);
 }
 
 /** struct flow */

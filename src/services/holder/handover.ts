@@ -56,7 +56,8 @@ const ABANDON_AFTER_MS: Millis = 40_000;
 /** The longest time between two heartbeats, in any timing profile. */
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
 /**
- * A new holder waits at most this long for its table and next hop, before it claims the VIP anyway.
+ * A new holder waits at most this long for its table, and then claims the VIP for the sake of new
+ * connections. The older ones pause until the table is complete.
  */
 const MAX_PREPARE_MS: Millis = 1_000;
 /** A stopping agent asks this many times whether its VIPs have a new holder, for 3 s in all. */
@@ -95,9 +96,10 @@ interface Ring {
   isComplete: boolean;
   /**
    * The MAC to which the kernel forwards the packets of unknown connections. Null while it delivers
-   * them locally. Only `#steer` changes this.
+   * them locally. Undefined until the table is complete, while the kernel drops those that come
+   * from clients. Only `#steer` changes this.
    */
-  next: string | null;
+  next: string | null | undefined;
   /**
    * Set for good if conntrack could not be read, or the table is full. Nothing is forwarded then.
    */
@@ -245,14 +247,14 @@ export class ConnectionHandover {
 
   /**
    * Whether this host may claim the VIP now. A claim before the kernel forwards to the next hop
-   * would reset the other hosts' connections. True also if waiting longer would not help.
+   * would make open connections pause. True also if waiting longer would not help.
    */
   isReady(address: string): boolean {
     const ring = this.#rings.get(address);
     if (ring === undefined || ring.hasFailed) return true;
     if (this.#deps.clock.now() - ring.startedAt > MAX_PREPARE_MS) return true;
     // A probe may just have found another next hop, which the kernel has not been given yet.
-    return ring.isComplete && ring.next === this.#nextHop(address, ring);
+    return ring.next === this.#nextHop(address, ring);
   }
 
   /**
@@ -261,7 +263,7 @@ export class ConnectionHandover {
    */
   async linger(): Promise<void> {
     const vips = [...this.#rings]
-      .filter(([, { next, isComplete }]) => next !== null || !isComplete)
+      .filter(([, { next }]) => next !== null)
       .filter(([address]) => !this.#deps.holds(address))
       .map(([address, { link }]) => ({ address, interface: link.name }));
     await untilAnsweredElsewhere(this.#deps, vips);
@@ -317,7 +319,7 @@ export class ConnectionHandover {
         others,
         isComplete,
         startedAt: clock.now(),
-        next: null,
+        next: undefined,
         hasFailed: false,
       };
       table.track(address, { index: link.index, mac: link.mac });
@@ -375,8 +377,8 @@ export class ConnectionHandover {
     const { table, holds } = this.#deps;
     // Suppose that this host has held the VIP all along, and that the ring exists only because
     // another member has answered for the VIP too. If conntrack shows no connection at all, the
-    // service proxy may keep its connections elsewhere, as Cilium does. This host would then
-    // forward all of its own connections, so it drops the ring instead.
+    // service proxy may keep its connections elsewhere, as Calico's eBPF mode does. This host would
+    // then forward all of its own connections, so it drops the ring instead.
     let risksOwn = holds(address) && this.#displaced.has(address);
     try {
       await table.addExisting(address);
@@ -384,8 +386,8 @@ export class ConnectionHandover {
     } catch (error) {
       this.#fail(address, ring, describeError(error));
     }
-    // Mark the table complete and set the next hop in the same step. If this host claimed the VIP
-    // between the two, it would reset the other hosts' connections.
+    // Mark the table complete and set the next hop in the same step. This host may claim the VIP
+    // after that step.
     this.#resume(() => {
       ring.isComplete = true;
       if (risksOwn && this.#displaced.delete(address)) this.#update(address, false);
@@ -437,11 +439,11 @@ export class ConnectionHandover {
       const macs = table ? this.#hopsOf(address, ring).map(({ id }) => table.macOf(id, 0)) : [];
       needsProbe ||= macs.includes(undefined);
       if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
-      if (!ring.isComplete || ring.hasFailed) continue;
-      const next = this.#nextHop(address, ring);
+      if (!ring.isComplete) continue;
+      const next = ring.hasFailed ? null : this.#nextHop(address, ring);
       if (next === ring.next && !checksKernel) continue;
       ring.next = next;
-      if (this.#deps.table.forward(address, ring.next)) continue;
+      if (this.#deps.table.forward(address, next) || ring.hasFailed) continue;
       this.#fail(address, ring, 'this host has too many connections to track');
     }
     if (this.#isProbing || this.#rings.size === 0) return;

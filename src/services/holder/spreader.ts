@@ -194,8 +194,8 @@ export class Spreader {
   }
 
   /**
-   * Whether this host may start to answer for the VIP. Without a plan, the kernel would deliver the
-   * packets of other nodes' connections locally, and so reset those connections.
+   * Whether this host may start to answer for the VIP. Without a plan, the kernel drops the packets
+   * of other nodes' connections, which then pause.
    */
   isReady(address: string): boolean {
     const entry = this.#entries.get(address);
@@ -306,9 +306,11 @@ export class Spreader {
       entry = { ...fixed, warmAt, existing: 'unknown', plan: '', hasOtherNodes: false };
       this.#entries.set(address, entry);
     }
-    if (entry.existing === 'known') this.#plan(vip, entry, link.mac);
-    else if (!peers.isSettled) this.#updateAt = 0;
-    else if (entry.existing === 'unknown') void this.#addExisting(address, entry);
+    // Do not wait for the other members before this, because the host's own connections pause until
+    // the kernel has been told of them.
+    if (entry.existing === 'unknown') void this.#addExisting(address, entry);
+    if (!peers.isSettled) this.#updateAt = 0;
+    else if (entry.existing === 'known') this.#plan(vip, entry, link.mac);
   }
 
   async #addExisting(address: string, entry: Entry): Promise<void> {

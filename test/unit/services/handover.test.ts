@@ -33,7 +33,8 @@ function begin(macOf: () => string | undefined) {
     for (const step of due.splice(0)) step();
   };
   let endDump = (): void => undefined;
-  let next: string | null = null;
+  let failDump = (_error: Error): void => undefined;
+  let next: string | null | undefined;
   const tracked: unknown[] = [];
   const deps = {
     selfId: 'a',
@@ -60,8 +61,9 @@ function begin(macOf: () => string | undefined) {
       prune: () => [].values(),
       hasConnections: async () => false,
       addExisting: () =>
-        new Promise<void>((resolve) => {
+        new Promise<void>((resolve, reject) => {
           endDump = resolve;
+          failDump = reject;
         }),
       forward(_address: string, mac: string | null) {
         next = mac;
@@ -71,7 +73,14 @@ function begin(macOf: () => string | undefined) {
   } as unknown as ConnectionHandoverDeps;
   const handover = new ConnectionHandover(deps, places);
   handover.follow(state);
-  return { handover, tracked, runTimers, endDump: () => endDump(), next: () => next };
+  return {
+    handover,
+    tracked,
+    runTimers,
+    endDump: () => endDump(),
+    failDump: () => failDump(new Error('no conntrack')),
+    next: () => next,
+  };
 }
 
 test('a VIP is not ready to be claimed before the kernel forwards its packets', async () => {
@@ -81,7 +90,7 @@ test('a VIP is not ready to be claimed before the kernel forwards its packets', 
   runTimers();
   endDump();
   await setImmediate();
-  assert.deepEqual([handover.isReady(vip), next()], [false, null]);
+  assert.deepEqual([handover.isReady(vip), next()], [false, undefined]);
 
   runTimers();
   assert.deepEqual([handover.isReady(vip), next()], [true, otherMac]);
@@ -96,6 +105,14 @@ test('nor is it when the other host has answered from another NIC than presumed'
   assert.deepEqual([handover.isReady(vip), next()], [true, presumedMac], 'it awaits no probe');
   mac = otherMac;
   assert.deepEqual([handover.isReady(vip), next()], [false, presumedMac]);
+});
+
+test('if conntrack cannot be read, the kernel stops dropping unknown packets', async () => {
+  const { handover, runTimers, failDump, next } = begin(() => otherMac);
+  failDump();
+  await setImmediate();
+  runTimers();
+  assert.deepEqual([handover.isReady(vip), next()], [true, null]);
 });
 
 test('a ring outlasts a missing interface, and follows one that is recreated', () => {
