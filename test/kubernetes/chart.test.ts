@@ -165,6 +165,14 @@ test('where Cilium runs, the voters mark dead pods unless the values say otherwi
   assert.equal(await marks(cilium, '--set=services.avoidDeadNodes=false'), false);
 });
 
+test('the agents mount the BPF file system only where Cilium runs', async () => {
+  const mounts = async (...flags: string[]): Promise<number> => {
+    const text = await helm('template', 'holdfast', chartDirectory, ...flags);
+    return [...text.matchAll(/mountPath: \/sys\/fs\/bpf\s+readOnly: true/g)].length;
+  };
+  assert.deepEqual([await mounts(), await mounts('--api-versions=cilium.io/v2')], [0, 2]);
+});
+
 test('without voters, the chart has no cluster-wide permissions', async () => {
   assert.deepEqual(
     Object.keys(await renderBothWays({ voters: { enabled: false } })),
