@@ -13,8 +13,12 @@ export const SERVICE_PORT = 80;
 export const ATTEMPT_TIMEOUT_MS = 2_500;
 const RESEND_MS = 1_000;
 const PING_MS = 1_000;
-/** So many connections to the control-plane VIP that nearly always each backend gets some. */
-const WATCHES = 10;
+/**
+ * A client's packet restores a conntrack entry that was deleted by mistake, and so hides the fault.
+ * On a watch the server sends, and the client only after a silence. An outside client of the
+ * control-plane VIP opens so many that nearly always each backend gets some.
+ */
+const WATCHES = 8;
 /** Makes the first segment of a request a full-size one. */
 const padding = 'x'.repeat(2_000);
 
@@ -31,7 +35,7 @@ interface Connection {
   readonly openedAt: number;
   /** Null until the first reply. */
   server: string | null;
-  /** When the last message that has its reply was sent. */
+  /** When the last message that has its reply was sent; on a watch, when the last line came. */
   confirmedAt: number;
   sentAt: number;
 }
@@ -102,9 +106,10 @@ export class Traffic {
     for (const client of this.#options.clients.filter(({ protocol }) => protocol === 'tcp')) {
       const namespace = this.#options.namespaceOf(client.place);
       if (namespace === null) continue;
-      const outside = client.service === null ? WATCHES : 2;
-      const count = isOutside(client) ? outside : 1;
-      for (let left = count; left > 0; left--) this.#open(client, namespace);
+      const echoes = isOutside(client) ? 2 : 1;
+      const watches = isOutside(client) && client.service === null ? WATCHES : 0;
+      for (let left = echoes; left > 0; left--) this.#open(client, namespace, 'echo');
+      for (let left = watches; left > 0; left--) this.#open(client, namespace, 'watch');
     }
   }
 
@@ -196,7 +201,7 @@ export class Traffic {
     pending.close();
   }
 
-  #open(client: Client, namespace: string): void {
+  #open(client: Client, namespace: string, request: 'echo' | 'watch'): void {
     const { now } = this.#history;
     const socket = connectIn(namespace, client.vip, portOf(client));
     noteHandshake(this.#history, client, socket);
@@ -205,11 +210,12 @@ export class Traffic {
     this.#connections.add(connection);
     socket.on('data', (reply) => {
       this.#noteReply(client, reply);
-      connection.server ??= String(reply).trim();
+      connection.server ??= String(reply).replace(/\s.*/s, '');
+      if (request === 'watch') connection.sentAt = this.#history.now;
       connection.confirmedAt = connection.sentAt;
     });
     socket.on('error', (error) => this.#break(connection, codeOf(error)));
-    socket.on('end', () => this.#break(connection, 'closed')).write('echo\n');
+    socket.on('end', () => this.#break(connection, 'closed')).write(`${request}\n`);
   }
 
   #break(connection: Connection, error: string): void {

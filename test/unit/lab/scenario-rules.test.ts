@@ -443,6 +443,9 @@ test('without the relay, only a move of the control-plane VIP may reset its conn
   assert.deepEqual(broken({ ...script, n2: pathAt(16) }), [ofApi]);
   assert.deepEqual(broken({ ...script, holders }), [ofApi]);
   assert.deepEqual(broken({ ...script, holders, n2: pathAt(9) }), [ofApi]);
+  const leavingN2 = (at: number) => (at < 15.5 ? ['n2'] : ['n1']);
+  assert.deepEqual(broken({ ...script, holders: leavingN2, n2: pathAt(15) }), []);
+  assert.deepEqual(broken({ ...script, holders: leavingN2, n2: pathAt(17) }), [ofApi]);
   const heldByN2 = { ...script, holders: () => ['n2'], n2: pathAt(2) };
   assert.deepEqual(broken(heldByN2), [ofApi]);
   assert.deepEqual(broken({ ...heldByN2, steps: [[restart, 10, 12]] }), []);

@@ -6,6 +6,7 @@
  *     whoami\n  → the server's name, then the end
  *     page\n    → a hundred thousand bytes at once, then the end
  *     stream\n  → a line every 100 ms for as long as the client stays
+ *     watch\n   → the same every 500 ms
  *     sum\n…EOF → how many bytes came before the client's end (for half-closed connections)
  *     echo\n    → the server's name, now and for each further line; silence in between
  *     flood\n   → bytes without end, as fast as they are taken
@@ -47,6 +48,7 @@ export type ApiServerMode =
   | 'stopping';
 
 const STREAM_EVERY_MS = 100;
+const WATCH_EVERY_MS = 500;
 const SLOW_ANSWER_MS = 5_000;
 const ETCD_TIMEOUT_MS = 2_000;
 const page = Buffer.alloc(100_000, 'p');
@@ -102,9 +104,9 @@ function converse(socket: Socket, first: Buffer): void {
   } else if (line === 'page') {
     socket.resume();
     socket.end(page);
-  } else if (line === 'stream') {
+  } else if (line === 'stream' || line === 'watch') {
     socket.resume();
-    stream(socket);
+    stream(socket, line === 'watch' ? WATCH_EVERY_MS : STREAM_EVERY_MS);
     socket.on('end', () => socket.end());
   } else if (line === 'sum') {
     let bytes = first.length - 4;
@@ -127,14 +129,14 @@ function converse(socket: Socket, first: Buffer): void {
   }
 }
 
-function stream(to: Socket | ServerResponse): void {
+function stream(to: Socket | ServerResponse, everyMs = STREAM_EVERY_MS): void {
   let count = 0;
   const say = (): void => {
     count += 1;
     to.write(`${config.name} ${count}\n`);
   };
   say();
-  const timer = setInterval(say, STREAM_EVERY_MS);
+  const timer = setInterval(say, everyMs);
   to.on('close', () => clearInterval(timer));
 }
 

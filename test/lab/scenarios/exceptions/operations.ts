@@ -55,13 +55,15 @@ export const operations: readonly Exception[] = [
         { since: since - SAMPLE_AGE_MS, at: since + SAMPLE_AGE_MS },
         { since: stepAt - SAMPLE_AGE_MS, at },
       ];
-      return spans.some((span) => {
-        const holders = holdersDuring(history, client.vip, span);
-        return within(history.samples, span).some(
-          ({ member, dataPath }) =>
-            holders.has(member) && dataPath !== null && dataPath !== 'relay',
-        );
-      });
+      // A restarted agent shows `proxy` for a moment, which excuses nothing once its VIP has left.
+      return spans.some((span) =>
+        within(history.samples, span).some(
+          ({ member, dataPath, at: sampledAt }) =>
+            dataPath !== null &&
+            dataPath !== 'relay' &&
+            holdersDuring(history, client.vip, { since: sampledAt, at: span.at }).has(member),
+        ),
+      );
     },
   },
   {
