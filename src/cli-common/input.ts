@@ -1,7 +1,7 @@
 /** Reads a command's input from a file or, for `-`, from standard input. */
 import { createReadStream } from 'node:fs';
 import { errorCode, OperatingError } from '../base/errors.ts';
-import { decodeText, plainText } from '../config/text.ts';
+import { decodeText } from '../config/text.ts';
 import { readBounded, type Terminal } from './terminal.ts';
 
 /** Far above the size of any valid spec. */
@@ -18,7 +18,7 @@ export async function readInput(
   maxBytes: number = MAX_DOCUMENT_BYTES,
 ): Promise<string> {
   const input = path === '-' ? await terminal.readInput(maxBytes) : await readFile(path, maxBytes);
-  return typeof input === 'string' ? plainText(input) : decodeText(input);
+  return decodeText(typeof input === 'string' ? Buffer.from(input) : input);
 }
 
 /** Enforces the limit while reading, because a pipe (`<(…)`) has no known size. */

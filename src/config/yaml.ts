@@ -1,23 +1,24 @@
 /**
- * The program's only YAML reader, which uses bounded time and memory. The `yaml` library parses the
- * syntax, but this file converts the result to JavaScript values. The library's own conversion is
- * not used, because its time grows quadratically with the number of keys and aliases, and
- * exponentially with merges (`<<`).
+ * The program's only YAML reader. The `yaml` library parses the text and converts it to values.
+ * This file bounds the time and memory that this takes, and finds the line of each mistake.
  */
 import { createReadStream } from 'node:fs';
 import {
-  Composer,
-  type CST,
-  isAlias,
+  CST,
+  type Document,
   isMap,
   isNode,
+  isPair,
   isScalar,
   isSeq,
   Lexer,
   LineCounter,
-  Parser,
-  type YAMLMap,
-  type YAMLSeq,
+  type Node,
+  type Pair,
+  parseAllDocuments,
+  type Scalar,
+  visit,
+  type YAMLError,
 } from 'yaml';
 import { decodeText } from './text.ts';
 
@@ -29,16 +30,23 @@ const limits = {
   tokens: 1_200_000,
   documents: 5_000,
   depth: 64,
-  keys: 5_000,
-  items: 20_000,
   values: 500_000,
-  errors: 1_000,
 } as const;
+const nestingLimit = `${limits.depth} levels of nesting`;
+const MAX_MISTAKES = 1_000;
 /**
  * Every 64 characters of a string count as one value against the limit on values. Otherwise many
  * aliases of one long string could expand to a huge result within that limit.
  */
 const CHARS_PER_VALUE = 64;
+
+const parseOptions = {
+  merge: true,
+  // The library's check for repeated keys takes quadratic time, so `checkKeys` replaces it.
+  uniqueKeys: false,
+  resolveKnownTags: false,
+  prettyErrors: false,
+} as const;
 
 export interface Mistake {
   /** Counts from 1; null if it concerns the whole text. */
@@ -49,6 +57,8 @@ export interface Mistake {
    * the text of a syntax error may quote it.
    */
   readonly isLimit?: boolean;
+  /** `text` names a character that an editor does not show, and quotes nothing from the file. */
+  readonly isStrayCharacter?: boolean;
   /** The input has no document, or only comments. */
   readonly isEmpty?: boolean;
 }
@@ -83,7 +93,7 @@ export type ParsedYamlStream =
 export async function readYamlFile(path: string): Promise<ParsedYaml> {
   const bytes = Buffer.concat(await createReadStream(path, { end: limits.bytes }).toArray());
   if (bytes.length <= limits.bytes) return parseYaml(decodeText(bytes));
-  return failure(exceeded(null, `${limits.bytes / 2 ** 20} MiB`).mistake);
+  return failure(exceeded(null, `${limits.bytes / 2 ** 20} MiB`));
 }
 
 /** Parses exactly one document. */
@@ -101,249 +111,189 @@ export function parseYaml(text: string): ParsedYaml {
 
 /** Parses all documents, and skips the empty ones. */
 export function parseYamlStream(text: string, dialect: Dialect = 'core'): ParsedYamlStream {
+  const refusal = checkTokens(text);
+  if (refusal !== null) return failure(refusal);
+  const lineCounter = new LineCounter();
+  const lineAt = (offset: number): number => lineCounter.linePos(offset).line;
+  let documents: Document.Parsed[];
+  // The library keeps an Error for each mistake, and their stack traces could fill the memory.
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
   try {
-    return new Reader(dialect).read(text);
+    documents = parseAllDocuments(text, { ...parseOptions, lineCounter });
   } catch (error) {
-    if (error instanceof Abort) return failure(error.mistake);
+    // The library's parser is recursive.
+    if (error instanceof RangeError) return failure(exceeded(null, nestingLimit));
     throw error;
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
   }
+  const errors = documents.flatMap((it) => it.errors).slice(0, MAX_MISTAKES);
+  if (errors.length > 0) return failure(...errors.map((it) => syntaxMistake(it, lineAt)));
+  const aliasMistake = expandAliases(documents, lineAt);
+  if (aliasMistake !== null) return failure(aliasMistake);
+  const mistakes = documents.flatMap((document) => checkKeys(document, lineAt));
+  if (mistakes.length > 0) return failure(...mistakes.slice(0, MAX_MISTAKES));
+  const converted = documents.map((document) => {
+    if (dialect === 'kubectl') visit(document, { Scalar: (_, node) => readAsKubectl(node) });
+    const lineOf: YamlDocument['lineOf'] = (path) => findLine(document.contents, path, lineAt);
+    return { value: document.toJS() as unknown, line: lineAt(document.range[0]), lineOf };
+  });
+  return { ok: true, documents: converted.filter(({ value }) => value !== null) };
 }
 
 export function mistakeText({ line, text }: Mistake): string {
   return line === null ? text : `line ${line}: ${text}`;
 }
 
-class Abort extends Error {
-  readonly mistake: Mistake;
+type LineAt = (offset: number) => number;
 
-  constructor(mistake: Mistake) {
-    super(mistake.text);
-    this.mistake = mistake;
-  }
-}
-
-interface Anchored {
-  readonly value: unknown;
-  readonly size: number;
-  readonly height: number;
-}
-
-type ErrorSource = number | readonly [number, ...number[]] | { readonly offset: number };
-
-class Reader {
-  readonly #lines = new LineCounter();
-  readonly #mistakes: Mistake[] = [];
-  /** Where the entries of each mapping and list begin. */
-  readonly #offsets = new Map<unknown, Map<string, number>>();
-  readonly #anchors = new Map<string, Anchored>();
-  /** Where the keys of `|` blocks begin. */
-  readonly #blocks = new Set<number>();
-  readonly #dialect: Dialect;
-  #values = 0;
-  #deepest = 0;
-
-  constructor(dialect: Dialect) {
-    this.#dialect = dialect;
-  }
-
-  read(text: string): ParsedYamlStream {
-    const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'error' });
-    // Replace the library's error handler. It keeps an Error with a stack trace for every problem,
-    // so a file with very many problems would use too much memory.
-    Object.assign(composer, {
-      onError: (at: ErrorSource, code: string, message: string, isWarning?: boolean): void => {
-        const offset = typeof at === 'number' ? at : 'offset' in at ? at.offset : at[0];
-        if (!isWarning) this.#report(offset, words(code, message));
-      },
-    });
-    const composed = [...composer.compose(this.#syntax(text))];
-    for (const { pos, code, message } of composed.flatMap(({ errors }) => errors))
-      this.#report(pos[0], words(code, message));
-    if (this.#mistakes.length > 0) return failure(...this.#mistakes);
-    const documents = composed.flatMap(({ contents, range }) => {
-      this.#anchors.clear();
-      const value = this.#value(contents, 0);
-      const start = offsetOf(contents);
-      const lineOf: YamlDocument['lineOf'] = (path) => this.#lineOf(value, start, path);
-      return value === null ? [] : [{ value, lineOf, line: this.#lineAt(range[0]) }];
-    });
-    return this.#mistakes.length > 0 ? failure(...this.#mistakes) : { ok: true, documents };
-  }
-
-  /** Checks the limits while the syntax tree grows. */
-  #syntax(text: string): CST.Token[] {
-    const parser = new Parser(this.#lines.addNewLine);
-    this.#lines.addNewLine(0);
-    const tokens: CST.Token[] = [];
-    let documents = 0;
-    const add = (token: CST.Token): void => {
-      if (token.type === 'error') this.#report(token.offset, words('', token.message));
-      else tokens.push(token);
-      if (token.type === 'document' && ++documents > limits.documents)
-        throw exceeded(this.#lineAt(token.offset), `${limits.documents} documents`);
-    };
-    let count = 0;
-    for (const lexeme of new Lexer().lex(text)) {
-      // Counting tokens is much cheaper than parsing them. So once the text turns out to be large,
-      // count them all first, to refuse an oversized text early.
-      if (++count === limits.tokens / 100) refuseTooManyTokens(text);
-      for (const token of parser.next(lexeme)) add(token);
-      const limit = limitExceededBy(parser.stack);
-      if (limit !== null) throw exceeded(this.#lineAt(parser.offset), limit);
-    }
-    for (const token of parser.end()) add(token);
-    return tokens;
-  }
-
-  #value(node: unknown, depth: number): unknown {
-    if (isAlias(node)) {
-      const target = this.#anchors.get(node.source);
-      if (target !== undefined) this.#count(node, target.size, depth + target.height);
-      else
-        this.#report(
-          offsetOf(node),
-          `the alias *${node.source} has no anchor (&) that ends before it`,
-        );
-      return target?.value ?? null;
-    }
-    if (!isNode(node)) {
-      if (node !== null) this.#report(0, 'the tags !!omap and !!pairs are not supported');
-      return null;
-    }
-    const [values, deepest] = [this.#values, this.#deepest];
-    this.#deepest = 0;
-    let value: unknown;
-    if (isMap(node)) value = this.#mapping(node, depth + 1);
-    else if (isSeq(node)) value = this.#list(node, depth + 1);
-    else value = (this.#dialect === 'kubectl' ? olderScalar(node) : null) ?? node.toJSON() ?? null;
-    this.#count(
-      node,
-      1 + (typeof value === 'string' ? Math.floor(value.length / CHARS_PER_VALUE) : 0),
-      depth,
-    );
-    if (node.anchor)
-      this.#anchors.set(node.anchor, {
-        value,
-        size: this.#values - values,
-        height: this.#deepest - depth,
-      });
-    this.#deepest = Math.max(deepest, this.#deepest);
-    return value;
-  }
-
-  #list({ items }: YAMLSeq, depth: number): unknown[] {
-    const list = items.map((item) => this.#value(item, depth));
-    this.#offsets.set(list, new Map(items.map((item, index) => [`${index}`, offsetOf(item)])));
-    return list;
-  }
-
-  #mapping({ items }: YAMLMap, depth: number): object {
-    const entries = new Map<string, unknown>();
-    const offsets = new Map<string, number>();
-    const merged: object[] = [];
-    for (const pair of items) {
-      const offset = offsetOf(pair.key);
-      // The library represents the key `<<` by a symbol.
-      if (isScalar(pair.key) && typeof pair.key.value === 'symbol') {
-        const sources = [this.#value(pair.value, depth - 1)].flat();
-        if (sources.every(isMapping)) merged.push(...sources);
-        else this.#report(offset, '<< needs a mapping or a list of mappings');
-        continue;
-      }
-      const name = this.#value(pair.key, depth) ?? '';
-      if (typeof name === 'object') this.#report(offset, 'a key cannot be a mapping or a list');
-      const key = typeof name === 'object' ? `${offset}` : String(name);
-      if (entries.has(key)) this.#report(offset, 'map keys must be unique');
-      entries.set(key, this.#value(pair.value, depth));
-      if (isScalar(pair.value) && pair.value.type === 'BLOCK_LITERAL') this.#blocks.add(offset);
-      offsets.set(key, offset);
-    }
-    for (const source of merged) {
-      for (const [key, offset] of this.#offsets.get(source) ?? []) {
-        if (entries.has(key)) continue;
-        entries.set(key, Reflect.get(source, key));
-        offsets.set(key, offset);
-      }
-    }
-    const mapping = Object.fromEntries(entries);
-    this.#offsets.set(mapping, offsets);
-    return mapping;
-  }
-
-  #count(node: unknown, size: number, depth: number): void {
-    this.#values += size;
-    this.#deepest = Math.max(this.#deepest, depth);
-    if (depth > limits.depth) throw exceeded(this.#lineAt(offsetOf(node)), nestingLimit);
-    if (this.#values <= limits.values) return;
-    const text = `its aliases (*) expand to more than ${limits.values} values`;
-    const line = this.#lineAt(offsetOf(node));
-    throw isAlias(node)
-      ? new Abort({ line, text, isLimit: true })
-      : exceeded(line, `${limits.values} values`);
-  }
-
-  #report(offset: number, text: string): void {
-    this.#mistakes.push({ line: this.#lineAt(offset), text });
-    const [first] = this.#mistakes;
-    if (first !== undefined && this.#mistakes.length > limits.errors)
-      throw new Abort({
-        ...first,
-        text: `${first.text} (the first of over ${limits.errors} errors)`,
-      });
-  }
-
-  #lineOf(root: unknown, start: number, path: readonly (string | number)[]): number {
-    let [value, offset] = [root, start];
-    for (const key of path) {
-      if (typeof value === 'string' && typeof key === 'number' && this.#blocks.has(offset))
-        return this.#lineAt(offset) + key;
-      const found = this.#offsets.get(value)?.get(`${key}`);
-      if (found === undefined) break;
-      [value, offset] = [Reflect.get(value as object, key), found];
-    }
-    return this.#lineAt(offset);
-  }
-
-  #lineAt(offset: number): number {
-    return this.#lines.linePos(offset).line;
-  }
-}
-
-const nestingLimit = `${limits.depth} levels of nesting`;
+/** Characters that YAML takes as part of a word, although an editor shows a space or nothing. */
+const oddSpace = '[\\u00a0\\u1680\\u2000-\\u200d\\u202f\\u205f\\u3000]';
+/** A no-break space inside a word, such as a file name, may be meant, and is not matched. */
+const strayCharacter = new RegExp(
+  `[\\0\\u0085\\u200b\\u2028\\u2029\\u2060\\ufeff]|(?<=^|[\\s:,-])${oddSpace}|${oddSpace}(?=[\\s#]|$)`,
+);
 
 /**
- * The value of a YAML 1.1 boolean or octal number, as kubectl reads it; null for anything else. The
- * library's YAML 1.1 schema is not used, because it would also read `64512:10` as a number, which
- * kubectl does not.
+ * Refuses a text whose syntax tree would need too much memory, or that has a stray character.
+ *
+ * Text from a web page often has no-break spaces. YAML reads `port:`, such a space and `80` as one
+ * word, and the resulting error would make no sense to someone who cannot see the character.
+ * Comments, quoted values and `|` blocks may contain any character.
  */
-function olderScalar(node: unknown): boolean | number | null {
-  if (!isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return null;
+function checkTokens(text: string): Mistake | null {
+  let [count, line, brackets, documents] = [0, 1, 0, 0];
+  let isInBlock = false;
+  let previous = '';
+  for (const token of new Lexer().lex(text)) {
+    if (++count > limits.tokens) return exceeded(null, `${limits.tokens} YAML tokens`);
+    if ((token === '---' || token === '...') && ++documents > limits.documents)
+      return exceeded(line, `${limits.documents} documents`);
+    if (token === '[' || token === '{') brackets++;
+    if (token === ']' || token === '}') brackets--;
+    if (brackets > limits.depth) return exceeded(line, nestingLimit);
+    // The lexer announces an unquoted word and a block's content with the same marker.
+    if (previous === CST.SCALAR) {
+      const index = isInBlock ? -1 : token.search(strayCharacter);
+      if (index !== -1) return strayMistake(token, index, line);
+      isInBlock = false;
+    } else if (CST.tokenType(token) === 'block-scalar-header') isInBlock = true;
+    line += token.split('\n').length - 1;
+    previous = token;
+  }
+  return null;
+}
+
+function strayMistake(word: string, index: number, firstLine: number): Mistake {
+  const code = word.charCodeAt(index).toString(16).toUpperCase().padStart(4, '0');
+  const name = code === '00A0' ? 'a no-break space' : 'an invisible character';
+  const text =
+    code === '0000'
+      ? 'it contains a zero byte: save it as UTF-8, or as UTF-16 with a byte order mark'
+      : `it contains ${name} (U+${code}): retype the line, or quote a value that needs it`;
+  const line = firstLine + word.slice(0, index).split('\n').length - 1;
+  return { line, text, isStrayCharacter: true };
+}
+
+function syntaxMistake({ pos, code, message }: YAMLError, lineAt: LineAt): Mistake {
+  const line = lineAt(pos[0]);
+  if (code === 'RESOURCE_EXHAUSTION') return exceeded(line, nestingLimit);
+  if (code === 'TAB_AS_INDENT')
+    return { line, text: 'it is indented by a tab, but YAML requires spaces' };
+  const [first = ''] = message.split('\n');
+  return { line, text: first.charAt(0).toLowerCase() + first.slice(1).replace(/[:.]$/, '') };
+}
+
+/**
+ * Replaces each alias by its anchor's node, and counts the resulting values. The library's own
+ * limit on aliases would refuse a spec in which many frontends merge one template. Without any
+ * limit, nested merges (`<<`) take exponential time.
+ */
+function expandAliases(documents: readonly Document[], lineAt: LineAt): Mistake | null {
+  let mistake: Mistake | null = null;
+  let line: number | null = null;
+  let values = 0;
+  for (const document of documents) {
+    const anchors = new Map<string, Node>();
+    const defined = new Set<Node>();
+    visit(document, {
+      Alias: (_, alias, ancestors) => {
+        line = lineAt(offsetOf(alias));
+        const target = anchors.get(alias.source);
+        if (target !== undefined && !ancestors.includes(target)) return target;
+        mistake = {
+          line,
+          text: `the alias *${alias.source} has no anchor (&) that ends before it`,
+        };
+        return visit.BREAK;
+      },
+      Value: (_, node, ancestors) => {
+        // A node is visited again for each of its aliases, which must not redefine its anchor.
+        if (node.anchor && !defined.has(node)) {
+          anchors.set(node.anchor, node);
+          defined.add(node);
+        }
+        const length = isScalar(node) && typeof node.value === 'string' ? node.value.length : 0;
+        values += 1 + Math.floor(length / CHARS_PER_VALUE);
+        if (values > limits.values)
+          mistake = exceeded(line, `${limits.values} values, counting what aliases (*) stand for`);
+        if (ancestors.filter(isNode).length > limits.depth)
+          mistake = exceeded(lineAt(offsetOf(node)), nestingLimit);
+        return mistake === null ? undefined : visit.BREAK;
+      },
+    });
+    if (mistake !== null) break;
+  }
+  return mistake;
+}
+
+/** Finds the keys that the library would drop, or for which it would throw without a line. */
+function checkKeys(document: Document, lineAt: LineAt): Mistake[] {
+  const found = new Map<Pair, string>();
+  visit(document, {
+    Map: (_, { items }) => {
+      const names = new Set<string>();
+      for (const pair of items) {
+        if (isMerge(pair)) {
+          if (!mergedBy(pair).every(isMap))
+            found.set(pair, '<< needs a mapping or a list of mappings');
+        } else if (!isScalar(pair.key)) found.set(pair, 'a key cannot be a mapping or a list');
+        else if (names.has(nameOf(pair))) found.set(pair, 'map keys must be unique');
+        names.add(nameOf(pair));
+      }
+    },
+  });
+  return [...found].map(([{ key }, text]) => ({ line: lineAt(offsetOf(key)), text }));
+}
+
+/**
+ * Turns YAML 1.1's booleans and octal numbers into their values, as kubectl does. The library's
+ * YAML 1.1 schema is not used, because it would also read `64512:10` as a number.
+ */
+function readAsKubectl(node: Scalar): void {
+  if (node.type !== 'PLAIN' || node.tag !== undefined) return;
   const { source = '' } = node;
-  if (/^(?:y|Y|yes|Yes|YES|on|On|ON)$/.test(source)) return true;
-  if (/^(?:n|N|no|No|NO|off|Off|OFF)$/.test(source)) return false;
-  return /^0[0-7]+$/.test(source) ? Number.parseInt(source, 8) : null;
+  if (/^(?:y|Y|yes|Yes|YES|on|On|ON)$/.test(source)) node.value = true;
+  if (/^(?:n|N|no|No|NO|off|Off|OFF)$/.test(source)) node.value = false;
+  if (/^0[0-7]+$/.test(source)) node.value = Number.parseInt(source, 8);
 }
 
-function refuseTooManyTokens(text: string): void {
-  let count = 0;
-  for (const _ of new Lexer().lex(text))
-    if (++count > limits.tokens) throw exceeded(null, `${limits.tokens} YAML tokens`);
+function findLine(root: unknown, path: readonly (string | number)[], lineAt: LineAt): number {
+  let [node, offset] = [root, offsetOf(root)];
+  for (const key of path) {
+    if (isScalar(node) && node.type === 'BLOCK_LITERAL' && typeof key === 'number')
+      return lineAt(offset) + key;
+    const entry = isSeq(node) ? node.items[Number(key)] : pairOf(node, `${key}`);
+    if (entry === undefined) break;
+    node = isPair(entry) ? entry.value : entry;
+    offset = offsetOf(isPair(entry) ? entry.key : entry);
+  }
+  return lineAt(offset);
 }
 
-function limitExceededBy(stack: readonly CST.Token[]): string | null {
-  // The parser's stack has two entries that are no level of nesting: the document and a scalar.
-  if (stack.length > limits.depth + 2) return nestingLimit;
-  const top = stack.at(-1);
-  if (top === undefined || !('items' in top)) return null;
-  // The last item is not counted, because it may be only a comment or a trailing comma.
-  const count = top.items.length - 1;
-  if (top.type === 'block-map' || (top.type === 'flow-collection' && top.start.source === '{'))
-    return count > limits.keys ? `${limits.keys} keys in one mapping` : null;
-  return count > limits.items ? `${limits.items} items in one list` : null;
-}
-
-function exceeded(line: number | null, limit: string): Abort {
-  return new Abort({ line, text: `it exceeds the limit of ${limit}`, isLimit: true });
+function exceeded(line: number | null, limit: string): Mistake {
+  return { line, text: `it exceeds the limit of ${limit}`, isLimit: true };
 }
 
 function failure(...mistakes: readonly Mistake[]): Failure {
@@ -354,12 +304,23 @@ function offsetOf(node: unknown): number {
   return (isNode(node) ? node.range?.[0] : undefined) ?? 0;
 }
 
-function isMapping(value: unknown): value is object {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
+/** The library represents the key `<<` by a symbol. */
+function isMerge({ key }: Pair): boolean {
+  return isScalar(key) && typeof key.value === 'symbol';
 }
 
-function words(code: string, message: string): string {
-  if (code === 'TAB_AS_INDENT') return 'it is indented by a tab, but YAML requires spaces';
-  const [first = ''] = message.split('\n');
-  return first.charAt(0).toLowerCase() + first.slice(1).replace(/[:.]$/, '');
+function mergedBy({ value }: Pair): readonly unknown[] {
+  return isSeq(value) ? value.items : [value];
+}
+
+function nameOf({ key }: Pair): string {
+  return isScalar(key) ? String(key.value ?? '') : '';
+}
+
+/** Finds a key in a mapping, or else in the mappings that it merges. */
+function pairOf(node: unknown, name: string): Pair | undefined {
+  if (!isMap(node)) return undefined;
+  const own = node.items.find((pair) => nameOf(pair) === name);
+  const merged = own === undefined ? node.items.filter(isMerge).flatMap(mergedBy) : [];
+  return own ?? merged.map((source) => pairOf(source, name)).find(isPair);
 }

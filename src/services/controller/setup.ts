@@ -124,11 +124,9 @@ async function readKubeconfig(file: string): Promise<unknown> {
     throw unusable(file, describeError(error));
   });
   if (parsed.ok) return parsed.value;
-  const { line = null, text = '', isLimit } = parsed.mistakes[0] ?? {};
-  throw unusable(
-    file,
-    mistakeText({ line, text: isLimit || line === null ? text : 'it is malformed' }),
-  );
+  const { line = null, text = '', isLimit, isStrayCharacter } = parsed.mistakes[0] ?? {};
+  const quotesNothing = isLimit || isStrayCharacter || line === null;
+  throw unusable(file, mistakeText({ line, text: quotesNothing ? text : 'it is malformed' }));
 }
 
 function unusable(file: string, why: string, code = 'bad-kubeconfig'): OperatingError {

@@ -42,12 +42,9 @@ test('a file from any editor is read as the clean one', async () => {
     'UTF-8 with a byte-order mark': Buffer.from(`\ufeff${clean}`),
     'UTF-16 little-endian': Buffer.from(`\ufeff${clean}`, 'utf16le'),
     'UTF-16 big-endian': utf16be(`\ufeff${clean}`),
-    'UTF-16 without a mark': Buffer.from(clean, 'utf16le'),
-    'UTF-16 big-endian without a mark': utf16be(clean),
     'lines that end as on Windows': clean.replaceAll('\n', '\r\n'),
     'lines that end as on an old Mac': clean.replaceAll('\n', '\r'),
-    'non-breaking spaces': Buffer.from(clean.replaceAll(' ', '\u00a0')),
-    'a zero-width space': Buffer.from(clean.replace('tcp', '\u200btcp\u200b')),
+    'a no-break space in a comment': `# a\u00a0 b\n${clean}`,
     'a tab between key and value': clean.replaceAll(': ', ':\t'),
     'a fence of Markdown': `\`\`\`yaml\n${clean}\`\`\`\n`,
     'empty documents around it': `---\n${clean}---\n`,
@@ -92,6 +89,11 @@ test('what cannot be read is refused in one line that names the cause', async ()
       /line 1: it is an unrendered template \(\{% if ha %\}\)/,
     ],
     [clean.replaceAll('    ', '\t'), /line 5: it is indented by a tab, but YAML requires spaces/],
+    [clean.replace(port, 'port:\u00a06443'), /line 9: it contains a no-break space \(U\+00A0\)/],
+    [clean.replaceAll('  ', '\u00a0 '), /line 4: it contains a no-break space \(U\+00A0\)/],
+    [clean.replace('tcp', '\u200btcp'), /line 10: it contains an invisible character \(U\+200B\)/],
+    [Buffer.from(clean, 'utf16le'), /line 1: .* UTF-16 with a byte order mark/],
+    [utf16be(clean), /line 1: .* UTF-16 with a byte order mark/],
     [`${clean}---\n${clean}`, /line 11: a second document begins here/],
     [
       clean.replace(port, 'port: "6443"'),
@@ -170,7 +172,7 @@ test('aliases are accepted if their expansion is small', async () => {
   const { code, err } = await applied(many);
   assert.equal(code, 0, err);
   const refused = await applied(exponential);
-  assert.match(refused.err, /aliases \(\*\) expand to more than 500000 values/);
+  assert.match(refused.err, /500000 values, counting what aliases/);
   assert.equal(refused.specs.length, 0);
 });
 

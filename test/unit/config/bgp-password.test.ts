@@ -15,6 +15,9 @@ test('a BGP password file gives the clean password, or an error without its cont
     writeFileSync(path, content);
     assert.equal(readBgpPassword(path), 'a b');
   }
+  const unusual = 'a,\u00a0b\u200bc';
+  writeFileSync(path, `${unusual}\n`);
+  assert.equal(readBgpPassword(path), unusual);
   const message = `the password file ${path} must contain one line of 1 to 80 bytes in UTF-8`;
   for (const content of ['\n', 'a\nb', 'x'.repeat(81), Buffer.of(0x61, 0xe4)]) {
     writeFileSync(path, content);

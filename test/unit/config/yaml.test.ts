@@ -17,16 +17,13 @@ const merge = (at: number): string => `m${at + 1}: &m${at + 1} {<<: [${`*m${at},
 const merges = `m0: &m0 {k: v}\n${lines(12, merge)}`;
 
 const refused: readonly (readonly [name: string, text: string, message: RegExp])[] = [
-  ['nested merges', merges, /^line \d+: its aliases .* 500000 values/],
-  ['many keys', lines(100_000, (at) => `k${at}: 1`), /5000 keys in one mapping/],
-  ['many aliases', `- &a 1\n${'- *a\n'.repeat(50_000)}`, /20000 items in one list/],
+  ['nested merges', merges, /^line \d+: .* 500000 values, counting what aliases/],
   ['nested brackets', '['.repeat(2_000_000), /64 levels/],
-  ['nested dashes', '- '.repeat(1_000_000), /64 levels/],
+  ['nested dashes', `${'- '.repeat(20_000)}a\n- b`, /64 levels/],
   ['nesting by aliases', `- &a0 1\n${lines(99, (at) => `- &a${at + 1} [*a${at}]`)}`, /64 levels/],
   ['a multiplied string', `- &a ${'x'.repeat(100_000)}\n${'- *a\n'.repeat(999)}`, /500000 values/],
   ['many documents', '---\n'.repeat(100_000), /5000 documents/],
   ['many tokens', `- [${'1,'.repeat(999)}]\n`.repeat(2_000), /1200000 YAML tokens/],
-  ['many errors', `[${','.repeat(5_000)}]`, /over 1000 errors/],
   ['a mistyped alias', 'a: &one 1\nb: *oen\n', /^line 2: the alias \*oen has no anchor/],
   ['a cycle', 'a: &a [*a]\n', /^line 1: the alias \*a/],
   ['a merged scalar', 'a: 1\n<<: 2\n', /^line 2: << needs a mapping/],
@@ -39,6 +36,24 @@ for (const [name, text, message] of refused) {
     assert.match(parsed.ok ? '' : parsed.mistakes.map(mistakeText).join(), message);
   });
 }
+
+test('YAML with very many keys and aliases is read', () => {
+  const parsed = parseYaml(`a: &a 1\n${lines(20_000, (at) => `k${at}: *a`)}`);
+  assert.equal(parsed.ok && Object.keys(parsed.value as object).length, 20_001);
+});
+
+test('an alias means the latest anchor of its name, and has its lines', () => {
+  const parsed = parseYaml('a: &a\n  b: &b 1\nc: &b 2\nd:\n  <<: *a\ne: *b\n');
+  assert.ok(parsed.ok);
+  assert.deepEqual(parsed.value, { a: { b: 1 }, c: 2, d: { b: 1 }, e: 2 });
+  assert.deepEqual([['d', 'b'], ['d', 'x'], ['e']].map(parsed.lineOf), [2, 4, 6]);
+});
+
+test('a YAML value keeps every character', () => {
+  const odd = 'x:\u00a0\u200b y';
+  const parsed = parseYaml(`a: "${odd}"\nb: |- # c\n  ${odd}\nc: file\u00a0name\n`);
+  assert.deepEqual(parsed.ok && parsed.value, { a: odd, b: odd, c: 'file\u00a0name' });
+});
 
 test('YAML values and merges equal those of the library', () => {
   const mapping = fc.dictionary(
