@@ -212,3 +212,13 @@ export function hostOf(address: string): string {
   const host = address.slice(0, address.lastIndexOf(':'));
   return host.startsWith('[') ? host.slice(1, -1) : host;
 }
+
+/** The port of `host:port` or `[host]:port`. */
+export function portOf(address: string): number {
+  return Number(address.slice(address.lastIndexOf(':') + 1));
+}
+
+/** `10.0.0.1:6443` or `[fd00::1]:6443`. */
+export function hostPort(host: string, port: number): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+}

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { OperatingError } from '../base/errors.ts';
-import { canonicalIp } from '../base/ip.ts';
+import { canonicalIp, hostPort } from '../base/ip.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -263,8 +263,7 @@ function isAt(backend: BackendAddress, other: BackendAddress): boolean {
 /** Matches by address, or by address and port as `endpoint` formats them. */
 function isNamed(backend: StaticBackend, wanted: string): boolean {
   const { address, port } = backend;
-  const shown = address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
-  return wanted === shown || (canonicalIp(wanted) ?? wanted) === address;
+  return wanted === hostPort(address, port) || (canonicalIp(wanted) ?? wanted) === address;
 }
 
 function unknownBackend(

@@ -4,7 +4,7 @@
  */
 
 import type { Millis } from '../base/clock.ts';
-import { hostOf } from '../base/ip.ts';
+import { hostOf, hostPort } from '../base/ip.ts';
 import { sameData } from '../base/same-data.ts';
 import { atOnce, mapping, type Work } from '../base/slices.ts';
 import type { Eligibility, NodeId } from '../raft/types.ts';
@@ -331,9 +331,7 @@ function memberBackends(frontend: FrontendSpec, state: ClusterState): BackendDut
 function staticBackends(frontend: FrontendSpec, state: ClusterState): BackendDuty[] {
   const members = new Set(state.members.map(({ address }) => hostOf(address)));
   return frontend.backends.static.map((backend) => ({
-    name: backend.address.includes(':')
-      ? `[${backend.address}]:${backend.port}`
-      : `${backend.address}:${backend.port}`,
+    name: hostPort(backend.address, backend.port),
     ...backend,
     mode: members.has(backend.address) ? 'masquerade' : backend.mode,
   }));

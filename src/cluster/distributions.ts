@@ -2,6 +2,7 @@
  * What set-up needs to know about each Kubernetes distribution. The recipes in docs/recipes show
  * the same commands, and a test compares them. Pure.
  */
+import { hostPort } from '../base/ip.ts';
 import { isKubernetesApi } from './spec/defaults.ts';
 import type { Spec } from './spec/spec.ts';
 
@@ -50,12 +51,8 @@ const KONNECTIVITY_PORT = 8132;
 const K0S_JOIN_PORT = 9443;
 const K0S_API_PORT = 6443;
 
-function hostPort({ host, port }: ApiEndpoint): string {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
-}
-
 function kubeadmInit(api: ApiEndpoint): string {
-  return `kubeadm init --control-plane-endpoint ${hostPort(api)} --upload-certs`;
+  return `kubeadm init --control-plane-endpoint ${hostPort(api.host, api.port)} --upload-certs`;
 }
 
 const kubeadm: Distribution = {
@@ -66,7 +63,8 @@ const kubeadm: Distribution = {
   summary: (api) => `\`${kubeadmInit(api)}\``,
   first: (api) => [kubeadmInit(api)],
   others: (api) => [
-    `kubeadm join ${hostPort(api)} --token … --discovery-token-ca-cert-hash sha256:… ` +
+    `kubeadm join ${hostPort(api.host, api.port)} ` +
+      '--token … --discovery-token-ca-cert-hash sha256:… ' +
       '--control-plane --certificate-key …',
   ],
 };
@@ -83,7 +81,7 @@ const k3s: Distribution = {
   ],
   others: (api) => [
     'curl -sfL https://get.k3s.io | K3S_TOKEN=… sh -s - server ' +
-      `--server https://${hostPort(api)} --tls-san ${api.host}`,
+      `--server https://${hostPort(api.host, api.port)} --tls-san ${api.host}`,
   ],
   beforeServices:
     "Only if Holdfast is to serve Services too, turn off k3s's ServiceLB on every server: put\n" +
@@ -113,14 +111,12 @@ const rke2: Distribution = {
   summary: ({ host }) => `install RKE2 with \`tls-san+: ["${host}"]\``,
   first: (api) => [...rke2Steps(api, []), 'cat /var/lib/rancher/rke2/server/node-token'],
   others: (api) =>
-    rke2Steps(api, [
-      `server: https://${hostPort({ ...api, port: RKE2_SUPERVISOR_PORT })}`,
-      'token: …',
-    ]),
+    rke2Steps(api, [`server: https://${hostPort(api.host, RKE2_SUPERVISOR_PORT)}`, 'token: …']),
 };
 
 function k0sAddress(api: ApiEndpoint): string {
-  return `externalAddress: "${api.port === K0S_API_PORT ? api.host : hostPort(api)}"`;
+  const address = api.port === K0S_API_PORT ? api.host : hostPort(api.host, api.port);
+  return `externalAddress: "${address}"`;
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Parses `HOST[:PORT]`: DNS names, IPv4, and IPv6 with or without brackets. */
 import { isHostName } from '../base/host-name.ts';
-import { canonicalIp } from '../base/ip.ts';
+import { canonicalIp, hostPort } from '../base/ip.ts';
 
 export interface Endpoint {
   readonly host: string;
@@ -25,7 +25,7 @@ export function parseEndpoint(text: string, defaultPort: number): Endpoint | nul
 }
 
 export function formatEndpoint({ host, port }: Endpoint): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+  return hostPort(host, port);
 }
 
 function parseBracketed(text: string): string | null {

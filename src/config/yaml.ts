@@ -150,9 +150,10 @@ type LineAt = (offset: number) => number;
 
 /** Characters that YAML takes as part of a word, although an editor shows a space or nothing. */
 const oddSpace = '[\\u00a0\\u1680\\u2000-\\u200d\\u202f\\u205f\\u3000]';
+const invisible = '[\\0\\u0085\\u200b\\u2028\\u2029\\u2060\\ufeff]';
 /** A no-break space inside a word, such as a file name, may be meant, and is not matched. */
 const strayCharacter = new RegExp(
-  `[\\0\\u0085\\u200b\\u2028\\u2029\\u2060\\ufeff]|(?<=^|[\\s:,-])${oddSpace}|${oddSpace}(?=[\\s#]|$)`,
+  `${invisible}|(?<=^|[\\s:,-])${oddSpace}|${oddSpace}(?=[\\s#]|$)`,
 );
 
 /**

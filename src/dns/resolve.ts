@@ -1,6 +1,6 @@
 /** Replaces DNS names with IP addresses, which is all that the data paths understand. Pure. */
 import { isHostName } from '../base/host-name.ts';
-import { inSubnet, ipFamily, isLoopback } from '../base/ip.ts';
+import { hostPort, inSubnet, ipFamily, isLoopback, portOf } from '../base/ip.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import { type BackendDuty, type FrontendDuty, hostOf } from '../cluster/assign.ts';
 import type { Member } from '../cluster/state/state.ts';
@@ -76,8 +76,7 @@ export function resolveEndpoint(endpoint: string, ipOf: IpOf): string | null {
   const host = hostOf(endpoint);
   if (!isHostName(host)) return endpoint;
   const ip = ipOf(host);
-  if (ip === null) return null;
-  return `${ipFamily(ip) === 6 ? `[${ip}]` : ip}${endpoint.slice(host.length)}`;
+  return ip === null ? null : hostPort(ip, portOf(endpoint));
 }
 
 export function resolveEach<T extends { readonly address: string }>(

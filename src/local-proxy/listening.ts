@@ -1,6 +1,8 @@
 /** Opens the listening sockets, and explains failures. */
+
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net';
 import { errorCode, OperatingError } from '../base/errors.ts';
+import { hostPort } from '../base/ip.ts';
 
 /**
  * The most connections that each port accepts at once. A host typically has only a few dozen, and
@@ -32,8 +34,8 @@ export async function listenAt(
   return server;
 }
 
-function failure({ host, port, path }: ListenOptions, cause: Error): OperatingError {
-  const place = path ?? (host?.includes(':') ? `[${host}]:${port}` : `${host}:${port}`);
+function failure({ host = '', port = 0, path }: ListenOptions, cause: Error): OperatingError {
+  const place = path ?? hostPort(host, port);
   if (errorCode(cause) === 'EADDRINUSE') {
     return new OperatingError({
       code: 'port-in-use',

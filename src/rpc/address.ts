@@ -1,5 +1,7 @@
 /** Parses member addresses, `host:port`. The host is a name, IPv4, or IPv6 in brackets. */
+
 import { isHostName } from '../base/host-name.ts';
+import { hostPort, portOf } from '../base/ip.ts';
 import { plainAddress } from './tls/handshake-gate.ts';
 
 export interface HostPort {
@@ -23,6 +25,5 @@ export function hasDnsName(address: string): boolean {
 /** Replaces the DNS name in a peer's advertised address with the IP address it connected from. */
 export function withoutDns(address: string, remoteIp: string | undefined): string {
   if (remoteIp === undefined || !hasDnsName(address)) return address;
-  const ip = plainAddress(remoteIp);
-  return address.replace(/^[^:]+/, ip.includes(':') ? `[${ip}]` : ip);
+  return hostPort(plainAddress(remoteIp), portOf(address));
 }

@@ -3,6 +3,7 @@
  * the schema has rejected parts, so that the operator sees both kinds of error at once.
  */
 
+import { hostPort } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
@@ -99,7 +100,7 @@ function frontendProblems(path: string, frontend: FrontendDraft, options: ParseO
   }
   const { static: fixed, drainedMembers, members } = frontend.backends;
   problems.push(
-    ...repeated(`${path}.backends.static`, 'address', fixed, (each) => endpoint(each)),
+    ...repeated(`${path}.backends.static`, 'address', fixed, (it) => hostPort(it.address, it.port)),
     ...repeated(`${path}.backends.drainedMembers`, null, drainedMembers, (each) => each),
   );
   if (drainedMembers.length > 0 && members === undefined) {
@@ -108,7 +109,7 @@ function frontendProblems(path: string, frontend: FrontendDraft, options: ParseO
     );
   }
   for (const [index, backend] of fixed.entries()) {
-    if (endpoint(backend) !== endpoint({ address: frontend.vip, port: frontend.port })) continue;
+    if (backend.address !== frontend.vip || backend.port !== frontend.port) continue;
     problems.push(`${path}.backends.static[${index}]: is ${path} itself, so it would loop`);
   }
   return [
@@ -231,10 +232,4 @@ function repeated<T>(
     }
   }
   return problems;
-}
-
-function endpoint(backend: { readonly address: string; readonly port: number }): string {
-  return backend.address.includes(':')
-    ? `[${backend.address}]:${backend.port}`
-    : `${backend.address}:${backend.port}`;
 }

@@ -1,4 +1,5 @@
 /** Short phrases about the status document, shared by the CLI and the status page. */
+import { hostPort } from '../../base/ip.ts';
 import { abridged, count } from '../../base/words.ts';
 import { isSpeaker, withoutSpeakers } from '../state/roles.ts';
 import type { MemberStatus, ServicesStatus, StatusDocument, VipStatus } from './document.ts';
@@ -51,7 +52,7 @@ export function unreachableVips({ verdict, vips }: StatusDocument): readonly Vip
 }
 
 export function endpointOf(at: { readonly address: string; readonly port: number }): string {
-  return `${at.address.includes(':') ? `[${at.address}]` : at.address}:${at.port}`;
+  return hostPort(at.address, at.port);
 }
 
 /** The most holders, pools or speakers that a summary names. */

@@ -9,7 +9,7 @@
  * resets the connection. The backends' counters are named objects, so that they keep their counts
  * when rules change.
  */
-import { ipFamily } from '../../base/ip.ts';
+import { hostPort, ipFamily } from '../../base/ip.ts';
 import type { slotsOf } from '../../lb/kernel/slots.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
 import {
@@ -233,8 +233,8 @@ function translation(
       parts.push(`${slot} offset ${offset} @${slotSetOf(chainOf(plan))}`);
       slots.push(...own.map((index) => String(offset + index)));
     }
-    const host = ip === 'ip6' ? `[${backend.address}]` : backend.address;
-    parts.push(`counter name "${counterOf(plan, backend)}" dnat ${ip} to ${host}:${backend.port}`);
+    const target = hostPort(backend.address, backend.port);
+    parts.push(`counter name "${counterOf(plan, backend)}" dnat ${ip} to ${target}`);
     rules.push(parts.join(' '));
     if (!isHashed) numbered = numbered.filter((each) => each !== backend);
   }

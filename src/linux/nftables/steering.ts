@@ -8,7 +8,7 @@
  * no rule changes when a VIP moves. Only the port is translated, so the proxy still sees which VIP
  * a connection was for.
  */
-import { ipFamily } from '../../base/ip.ts';
+import { hostPort, ipFamily } from '../../base/ip.ts';
 import type { Redirect, Steering } from '../../lb/ports.ts';
 import { replaceTable, TABLE } from './nft.ts';
 import { keepTable, type TableScript } from './table-keeper.ts';
@@ -47,8 +47,7 @@ export function steeringRules(redirects: readonly Redirect[]): string {
     const family = ipFamily(address) === 4 ? 'ip' : 'ip6';
     const match = `${family} daddr ${address} ${protocol} dport ${port}`;
     // Only the port changes, but nft 0.9.8 requires an address, so the VIP is repeated.
-    const host = family === 'ip' ? address : `[${address}]`;
-    return `    ${match} fib daddr type local dnat ${family} to ${host}:${toPort}\n`;
+    return `    ${match} fib daddr type local dnat ${family} to ${hostPort(address, toPort)}\n`;
   });
   // Only redirected connections may reach the proxies' own ports.
   const protect = proxyMatches(redirects).map(

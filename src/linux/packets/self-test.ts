@@ -10,7 +10,7 @@
 
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
-import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
+import { hostPort, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { serial } from '../../base/serial.ts';
@@ -356,8 +356,8 @@ export function selfTestRules(targets: readonly Endpoint[]): string {
     const { device } = ADDRESSES[family];
     const rules = targets.flatMap(({ address, port }, index) => {
       if (ipFamily(address) !== family) return [];
-      const host = family === 4 ? address : `[${address}]`;
-      return `    ${ip} daddr ${device} tcp dport ${index + 1} dnat ${ip} to ${host}:${port}\n`;
+      const target = hostPort(address, port);
+      return `    ${ip} daddr ${device} tcp dport ${index + 1} dnat ${ip} to ${target}\n`;
     });
     if (rules.length === 0) return { arriving: '', sending: '' };
     return {

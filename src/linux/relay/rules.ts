@@ -28,6 +28,7 @@
  *   conntrack, so that the reset reaches a masqueraded pod too.
  */
 
+import { hostPort } from '../../base/ip.ts';
 import type { ForwardPlan, RelayMember, RelayPlan } from '../../lb/ports.ts';
 import { declareDispatcher, dispatchRule, elementOf } from '../nftables/dispatch.ts';
 import {
@@ -220,7 +221,7 @@ function declarations(): string {
 }
 
 function giveTo({ address, port }: RelayMember, counter: string): ChainRules {
-  const [ip, host] = address.includes(':') ? ['ip6', `[${address}]`] : ['ip', address];
-  const rule = `meta l4proto tcp counter name "${counter}" dnat ${ip} to ${host}:${port}`;
+  const dnat = `dnat ${address.includes(':') ? 'ip6' : 'ip'} to ${hostPort(address, port)}`;
+  const rule = `meta l4proto tcp counter name "${counter}" ${dnat}`;
   return { meaning: rule, turn: 0, rules: [rule] };
 }

@@ -7,7 +7,7 @@
  */
 import type { Millis, Timer } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { hostOf, ipFamily } from '../../base/ip.ts';
+import { hostOf, ipFamily, portOf } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import type {
   AvoidanceOperations,
@@ -451,8 +451,8 @@ export class DeadNodes implements AvoidanceOperations {
     const { state, selfId } = node.view();
     const id = this.#store.kubelets.find((it) => it.address === address)?.id;
     const member = memberById(state, id ?? '');
-    const port = (member ?? memberById(state, selfId))?.address.split(':').at(-1) ?? 0;
-    return { address: (member && ipOf(hostOf(member.address))) ?? address, port: Number(port) };
+    const port = portOf((member ?? memberById(state, selfId))?.address ?? '');
+    return { address: (member && ipOf(hostOf(member.address))) ?? address, port };
   }
 
   #problem(): string {

@@ -3,7 +3,9 @@
  * kube-proxy's mode, and has other members probe those Services' ports on the VIP. It runs only
  * while the spec lets Services share such a VIP.
  */
+
 import { type Clock, type Millis, type Timer, within } from '../../base/clock.ts';
+import { portOf } from '../../base/ip.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { VipProbe } from '../../cluster/state/controller-findings.ts';
@@ -58,7 +60,7 @@ export class VipWatch {
   view(): OpenVips | undefined {
     const { state, selfId } = this.#deps.node.view();
     if (!hasVipServices(state.spec)) return undefined;
-    const ports = new Set(state.members.map(({ address }) => Number(address.split(':').at(-1))));
+    const ports = new Set(state.members.map(({ address }) => portOf(address)));
     return {
       vips: openVipsOf(state.spec, [...ports]),
       holderId: selfId,

@@ -2,6 +2,7 @@
 
 import { Backoff } from '../../base/backoff.ts';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
+import { hostPort } from '../../base/ip.ts';
 import { apiServerName } from './account.ts';
 import type { Api, Target } from './client.ts';
 import type { ControllerConfig } from './protocol.ts';
@@ -94,9 +95,7 @@ export class ApiServers {
 
   #direct(): Target[] {
     const { servers, connection } = this.#deps.config();
-    const urls = servers.map(
-      ({ address, port }) => `https://${address.includes(':') ? `[${address}]` : address}:${port}`,
-    );
+    const urls = servers.map(({ address, port }) => `https://${hostPort(address, port)}`);
     const { caCertificate } = connection;
     return [...new Set(urls)].map((server) => ({
       server,

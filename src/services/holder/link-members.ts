@@ -12,7 +12,7 @@
  * 3. Only if the ping gets no answer does n1 send an ARP or NDP *request*.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import { hostOf, ipFamily } from '../../base/ip.ts';
+import { hostOf, ipFamily, portOf } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { AGENT_ABSENCE_MS, LATE_REPLY_MS } from '../../base/silence.ts';
 import type { ProgramAnswer } from '../../base/tcp-probe.ts';
@@ -187,9 +187,7 @@ export class LinkMembers {
     if (peer === undefined || probe === undefined || this.#ipOf(peer) === '') return undefined;
     const watch =
       peer.hangs.get(forMs) ??
-      new HangWatch(this.#deps.clock, () =>
-        probe(this.#ipOf(peer), Number(peer.member.address.split(':').at(-1))),
-      );
+      new HangWatch(this.#deps.clock, () => probe(this.#ipOf(peer), portOf(peer.member.address)));
     peer.hangs.set(forMs, watch);
     return watch;
   }

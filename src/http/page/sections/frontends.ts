@@ -1,4 +1,5 @@
 /** Each frontend's data path, its backends and their health. */
+import { hostPort } from '../../../base/ip.ts';
 import type { FrontendStatus } from '../../../cluster/status/document.ts';
 import { type Html, html } from '../html.ts';
 import type { RateOf } from '../rates.ts';
@@ -26,10 +27,9 @@ export function frontends({ document, rateOf, wallNowMs }: Shown): readonly Html
 function frontend(each: FrontendStatus, rateOf: RateOf, wallNowMs: number): Html {
   const { name, address, port, dataPath, dataPathReason, backends } = each;
   const { shown, rest } = worstFirst(byName(backends), MAX_BACKENDS, isUp);
-  const at = address.includes(':') ? `[${address}]` : address;
   return html`
     <section>
-      <h2>${name} <small>${at}:${port}</small></h2>
+      <h2>${name} <small>${hostPort(address, port)}</small></h2>
       <p>via <b>${dataPath}</b> (${dataPathReason})</p>
       <table>
         <thead>
@@ -48,11 +48,10 @@ function frontend(each: FrontendStatus, rateOf: RateOf, wallNowMs: number): Html
 
 function backendRow(backend: Backend, rate: number | null, wallNowMs: number): Html {
   const { name, address, port, state, since, reason, connections } = backend;
-  const at = address.includes(':') ? `[${address}]` : address;
   const forHow = since === null ? null : html` <small>for ${age(since, wallNowMs)}</small>`;
   return html`
     <tr>
-      <th scope="row">${dot(isUp(backend))}${name} <small>${at}:${port}</small></th>
+      <th scope="row">${dot(isUp(backend))}${name} <small>${hostPort(address, port)}</small></th>
       <td>${state ?? 'unknown'}${forHow}</td>
       <td class="figure" data-unit="connections">${connections}</td>
       <td class="figure" data-unit="new/s">${rate === null ? null : perSecond(rate)}</td>
