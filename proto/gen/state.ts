@@ -787,7 +787,14 @@ export interface Allocation {
   /** Since format 10. */
   selectorHash?: number | undefined;
   interface?: string | undefined;
-  egress: Egress | undefined;
+  egress:
+    | Egress
+    | undefined;
+  /** Since format 13. */
+  arrivalOrder: string[];
+  retainedFor: string[];
+  admissionHash?: number | undefined;
+  isLeased: boolean;
 }
 
 export interface Egress {
@@ -876,6 +883,8 @@ export interface FormerAddress {
   address: string;
   displacedBy: string;
   atWallMs: number;
+  /** Since format 13. */
+  reservedUntilWallMs?: number | undefined;
 }
 
 export interface FormerAddressChanges {
@@ -6254,6 +6263,10 @@ function createBaseAllocation(): Allocation {
     selectorHash: undefined,
     interface: undefined,
     egress: undefined,
+    arrivalOrder: [],
+    retainedFor: [],
+    admissionHash: undefined,
+    isLeased: false,
   };
 }
 
@@ -6300,6 +6313,18 @@ export const Allocation: MessageFns<Allocation> = {
     }
     if (message.egress !== undefined) {
       Egress.encode(message.egress, writer.uint32(90).fork()).join();
+    }
+    for (const v of message.arrivalOrder) {
+      writer.uint32(98).string(v!);
+    }
+    for (const v of message.retainedFor) {
+      writer.uint32(106).string(v!);
+    }
+    if (message.admissionHash !== undefined) {
+      writer.uint32(112).uint32(message.admissionHash);
+    }
+    if (message.isLeased !== false) {
+      writer.uint32(120).bool(message.isLeased);
     }
     return writer;
   },
@@ -6427,6 +6452,38 @@ export const Allocation: MessageFns<Allocation> = {
             }
 
             message.egress = Egress.decode(reader, reader.uint32());
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.arrivalOrder.push(reader.string());
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.retainedFor.push(reader.string());
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.admissionHash = reader.uint32();
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.isLeased = reader.bool();
             continue;
           }
         }
@@ -7256,7 +7313,7 @@ export const SetAllocations: MessageFns<SetAllocations> = {
 };
 
 function createBaseFormerAddress(): FormerAddress {
-  return { key: "", uid: "", address: "", displacedBy: "", atWallMs: 0 };
+  return { key: "", uid: "", address: "", displacedBy: "", atWallMs: 0, reservedUntilWallMs: undefined };
 }
 
 export const FormerAddress: MessageFns<FormerAddress> = {
@@ -7275,6 +7332,9 @@ export const FormerAddress: MessageFns<FormerAddress> = {
     }
     if (message.atWallMs !== 0) {
       writer.uint32(41).double(message.atWallMs);
+    }
+    if (message.reservedUntilWallMs !== undefined) {
+      writer.uint32(49).double(message.reservedUntilWallMs);
     }
     return writer;
   },
@@ -7330,6 +7390,14 @@ export const FormerAddress: MessageFns<FormerAddress> = {
             }
 
             message.atWallMs = reader.double();
+            continue;
+          }
+          case 6: {
+            if (tag !== 49) {
+              break;
+            }
+
+            message.reservedUntilWallMs = reader.double();
             continue;
           }
         }

@@ -66,6 +66,7 @@ const formats = [
     ],
   },
   { format: 12, release: '0.11.0', features: ['unrouted-vips'] },
+  { format: 13, release: '0.14.0', features: ['address-ownership'] },
 ] as const;
 
 export type Feature = (typeof formats)[number]['features'][number];

@@ -26,6 +26,7 @@ export interface BgpPasswordRequest {
 }
 
 export interface ReleasePoolRequest {
+  /** The name of a pool, or one address. */
   readonly name: string;
   readonly yes: boolean;
 }
@@ -33,6 +34,8 @@ export interface ReleasePoolRequest {
 export interface ReleasedPool {
   /** The Services that had addresses of the pool, as `namespace/name`. */
   readonly services: readonly string[];
+  /** The addresses whose reservation has ended. Absent in the reply of 0.13.0. */
+  readonly reservations?: readonly string[];
 }
 
 export interface ServiceProblem {

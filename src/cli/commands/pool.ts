@@ -172,19 +172,19 @@ export const registerPool: Register = (program, context, done) => {
       }),
     );
 
-  withOutput(pool.command('release').description('stop serving the VIPs of a deleted AddressPool'))
-    .argument('<name>')
+  withOutput(pool.command('release').description('free retained and reserved addresses'))
+    .argument('<name>', 'a pool, or one address')
     .option('--yes', 'confirm: its Services lose their addresses')
     .action(
       done(async (name: string, options: EditOptions) => {
         const request = { name, yes: options.yes === true };
         const result = await withAgent(context, options, (agent) => agent.releasePool(request));
-        print(
-          context,
-          options,
-          result,
-          `released the addresses of ${count(result.services.length, 'Service')}\n`,
-        );
+        const { services, reservations = [] } = result;
+        const lines = [
+          services.length > 0 && `released the addresses of ${count(services.length, 'Service')}\n`,
+          reservations.length > 0 && `ended the reservation of ${abridged(reservations)}\n`,
+        ];
+        print(context, options, result, lines.filter(Boolean).join(''));
         return 0;
       }),
     );

@@ -54,7 +54,14 @@ function poolRules(format: number): readonly Rule[] {
 /**
  * The rules of the next state format, which is not released yet. Add the rules for new fields here.
  */
-export const unreleased: readonly Rule[] = [];
+export const unreleased: readonly Rule[] = [
+  rule(13, 'set-allocations', ({ put }) =>
+    put.some(
+      (it) => (it.arrivalOrder ?? it.retainedFor ?? it.admissionHash ?? it.isLeased) !== undefined,
+    ),
+  ),
+  rule(13, 'set-allocations', ({ former }) => former?.put.some((it) => it.reservedUntilWallMs)),
+];
 
 /** Members of released versions apply these rules too, so they never change. */
 const released: readonly Rule[] = [

@@ -4,6 +4,8 @@
  */
 
 export const MAX_FORMER_ADDRESSES = 4_096;
+/** How long a deleted Service's address is reserved for its namespace. */
+export const RESERVATION_MS = 10 * 60_000;
 
 export interface FormerAddress {
   /** `namespace/name`. */
@@ -18,6 +20,20 @@ export interface FormerAddress {
    */
   readonly displacedBy: string;
   readonly atWallMs: number;
+  /**
+   * Set if the Service was deleted. Until this time, other namespaces cannot get the address. Added
+   * in version 13 of the state format.
+   */
+  readonly reservedUntilWallMs?: number;
+}
+
+/**
+ * Whether the record's reservation is in force. The leader that made it may have had a clock that
+ * was far ahead, so a reservation that ends implausibly late does not count.
+ */
+export function isReserved({ reservedUntilWallMs }: FormerAddress, wallNowMs: number): boolean {
+  const leftMs = (reservedUntilWallMs ?? wallNowMs) - wallNowMs;
+  return leftMs > 0 && leftMs <= 2 * RESERVATION_MS;
 }
 
 export interface FormerAddressChanges {

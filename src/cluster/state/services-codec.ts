@@ -1,6 +1,7 @@
 /** Converts the state and commands of Service VIPs to and from their protobuf messages. */
 import type * as pb from '../../../proto/gen/state.ts';
 import { type ControllerFindings, type FindingList, noFindings } from './controller-findings.ts';
+import type { FormerAddress } from './former-addresses.ts';
 import type { ProbeFailure, ProbeFindings } from './probes.ts';
 import type {
   Allocation,
@@ -37,7 +38,7 @@ export function servicesFromProto(message: pb.ServiceState): ServiceState {
     message;
   return {
     ...services,
-    ...(formerAddresses.length > 0 && { formerAddresses }),
+    ...(formerAddresses.length > 0 && { formerAddresses: formerAddresses.map(formerFromProto) }),
     ...(findings && { findings: findingsFromProto(findings) }),
     ...(notReady && { notReadyIds: notReady.ids }),
     ...(probes && { probes: probesFromProto(probes) }),
@@ -64,16 +65,23 @@ export function setAllocationsToProto(command: SetAllocations): pb.SetAllocation
 }
 
 export function setAllocationsFromProto(command: pb.SetAllocations): SetAllocations {
+  const { former } = command;
   return {
     type: 'set-allocations',
     put: command.put.map(allocationFromProto),
     remove: command.remove,
     excludedIds: command.excluded?.ids ?? null,
-    ...(command.former && { former: command.former }),
+    ...(former && {
+      former: { put: former.put.map(formerFromProto), remove: former.remove.map(formerFromProto) },
+    }),
     ...(command.findings && { findings: findingsFromProto(command.findings) }),
     ...(command.nodes && { nodeIds: command.nodes.ids }),
     ...(command.notReady && { notReadyIds: command.notReady.ids }),
   };
+}
+
+function formerFromProto({ reservedUntilWallMs, ...record }: pb.FormerAddress): FormerAddress {
+  return { ...record, ...(reservedUntilWallMs !== undefined && { reservedUntilWallMs }) };
 }
 
 export function placeVipsToProto(command: PlaceVips): pb.PlaceVips {
@@ -243,6 +251,9 @@ function allocationToProto(allocation: Allocation): pb.Allocation {
     nodeScores: [...(allocation.nodeScores ?? [])],
     isIdle: allocation.isIdle === true,
     isMovable: allocation.isMovable === true,
+    arrivalOrder: [...(allocation.arrivalOrder ?? [])],
+    retainedFor: [...(allocation.retainedFor ?? [])],
+    isLeased: allocation.isLeased === true,
     selectedMembers: idsToProto(allocation.selectedMembers ?? null),
   };
 }
@@ -250,7 +261,8 @@ function allocationToProto(allocation: Allocation): pb.Allocation {
 function allocationFromProto(message: pb.Allocation): Allocation {
   const { healthCheckPort, selectedMembers, spread, nodeScores, isIdle, isMovable, ...rest } =
     message;
-  const { selectorHash, interface: link, egress, ...allocation } = rest;
+  const { selectorHash, interface: link, egress, ...others } = rest;
+  const { arrivalOrder, retainedFor, admissionHash, isLeased, ...allocation } = others;
   return {
     ...allocation,
     localMembers: allocation.localMembers?.ids ?? null,
@@ -262,6 +274,10 @@ function allocationFromProto(message: pb.Allocation): Allocation {
     ...(nodeScores.length > 0 && { nodeScores }),
     ...(isIdle && { isIdle }),
     ...(isMovable && { isMovable }),
+    ...(arrivalOrder.length > 0 && { arrivalOrder }),
+    ...(retainedFor.length > 0 && { retainedFor }),
+    ...(admissionHash !== undefined && { admissionHash }),
+    ...(isLeased && { isLeased }),
     ...(selectedMembers && { selectedMembers: selectedMembers.ids }),
   };
 }

@@ -119,6 +119,21 @@ export interface Allocation {
   readonly spread?: Spread;
   /** Set if pods connect out from the VIP. Added in version 10 of the state format. */
   readonly egress?: Egress;
+  /**
+   * The keys of the Services that share the address, in the order in which they got it. A deleted
+   * Service keeps its place while the address is reserved for it. Absent for a single Service.
+   * This field and the next three were added in version 13 of the state format.
+   */
+  readonly arrivalOrder?: readonly string[];
+  /**
+   * The keys of the Services that keep the address although their pool no longer offers it to them.
+   * Absent rather than empty.
+   */
+  readonly retainedFor?: readonly string[];
+  /** Identifies the pool's label selectors as they were when they last admitted all `services`. */
+  readonly admissionHash?: number;
+  /** The address is from a DHCP server. */
+  readonly isLeased?: true;
 }
 
 /** Whether the Services' endpoints and the pool's node selectors let a member hold the VIP. */

@@ -15,7 +15,7 @@ import type { ServiceState } from './services.ts';
  * The newest format of commands and state that this version understands. Raised whenever an older
  * version would misread what this one writes.
  */
-export const FORMAT_VERSION = 12;
+export const FORMAT_VERSION = 13;
 
 /** The most members apart from speakers. This is enough for any one control plane. */
 export const MAX_MEMBERS = 16;

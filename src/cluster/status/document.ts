@@ -259,6 +259,8 @@ export interface ServicesStatus {
     readonly allocated: number;
     /** The pool's AddressPool resource was deleted. The pool remains for the addresses in use. */
     readonly deleted?: true;
+    /** The addresses that Services keep although the pool no longer offers them. */
+    readonly retained?: { readonly count: number; readonly first: readonly string[] };
     /**
      * The pool's `shared` and `onQuorumLoss`, each absent if the spec does not set it. An absent
      * `onQuorumLoss` means `release`.

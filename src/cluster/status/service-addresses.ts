@@ -1,6 +1,6 @@
 /** Findings about Services without an address, and about refused or deleted resources. Pure. */
 
-import { count } from '../../base/words.ts';
+import { abridged, count } from '../../base/words.ts';
 import type { Detection } from '../findings/finding.ts';
 import type { FindingList } from '../state/controller-findings.ts';
 import type { ServicesStatus } from './document.ts';
@@ -24,6 +24,12 @@ export function addressAdvice(status: ServicesStatus | undefined): Detection[] {
         message: `the AddressPool ${name} was deleted, but still serves ${count(allocated, 'VIP')}`,
       }),
     ),
+    ...(status?.pools ?? []).flatMap(({ name, deleted, retained }): Detection[] => {
+      if (deleted || retained === undefined) return [];
+      const message = `the pool ${name} no longer offers ${abridged(retained.first)}`;
+      const remedy = `undo the edit, or renumber with \`holdfast pool release ${name}\``;
+      return [{ code: 'pool-deleted', subject: name, message, remedy }];
+    }),
   ];
 }
 

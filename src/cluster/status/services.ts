@@ -7,6 +7,7 @@ import { hasOnlySkippedAddresses, ONLY_SKIPPED, poolSize } from '../spec/pools.t
 import type { PoolSpec } from '../spec/spec.ts';
 import { noFindings } from '../state/controller-findings.ts';
 import { MAX_DHCP_LEASES } from '../state/lan.ts';
+import { countInPool, retainedUses } from '../state/pool-usage.ts';
 import { probeReason } from '../state/probes.ts';
 import { type Allocation, noServices } from '../state/services.ts';
 import { allocationAt, vipsWithServices } from '../state/vip-services.ts';
@@ -58,7 +59,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     ...new Set(services.probes?.silent).intersection(new Set(served.map(({ vip }) => vip.address))),
   ];
   const network = networkProblems(facts.view.state, services.allocations.values());
-  const allocated = tally(all.map(({ vip }) => vip.pool));
+  const byPool = Map.groupBy(vips, ({ pool }) => pool);
   const isNode = services.nodeIds.length === 0 || services.nodeIds.includes(facts.view.selfId);
   const limit = facts.allServices === true ? undefined : MAX_LISTED;
   return {
@@ -86,7 +87,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
       ...sizeOf(pool, reserved.find((it) => it.pool === pool.name)?.count),
       ...(pool.deleted && { deleted: pool.deleted }),
       ...(pool.dhcp && { dhcp: pool.dhcp }),
-      allocated: allocated.get(pool.name) ?? 0,
+      ...usageOf(pool, byPool.get(pool.name) ?? [], limit),
       ...(pool.shared && { shared: pool.shared }),
       ...(pool.onQuorumLoss && { onQuorumLoss: pool.onQuorumLoss }),
     })),
@@ -129,6 +130,20 @@ function holderState({ view, local }: Facts, address: string): { holderState?: s
   const isOwner = view.state.services?.assignments.get(address)?.owner === view.selfId;
   const state = isOwner ? local.serviceVips?.stateOf?.(address) : undefined;
   return state === undefined ? {} : { holderState: state };
+}
+
+function usageOf(
+  pool: PoolSpec,
+  vips: readonly Allocation[],
+  limit: number | undefined,
+): Pick<ServicesStatus['pools'][number], 'allocated' | 'retained'> {
+  const retained = retainedUses(vips);
+  return {
+    allocated: countInPool(pool, vips),
+    ...(retained.length > 0 && {
+      retained: { count: retained.length, first: retained.slice(0, limit) },
+    }),
+  };
 }
 
 function sizeOf(

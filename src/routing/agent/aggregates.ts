@@ -26,7 +26,9 @@ export function unsafeAggregates(
   if (pools.length === 0 || services === undefined) return unsafe;
   for (const vip of services.allocations.values()) {
     if (vip.localMembers === null && probeFailureOf(services, id, vip)?.kind !== 'syn') continue;
-    for (const pool of pools.filter((it) => poolContains(it, vip.address))) {
+    for (const pool of pools.filter(
+      (it) => it.name === vip.pool || poolContains(it, vip.address),
+    )) {
       const aggregate = aggregateOf(pool, vip.address);
       if (aggregate !== null) unsafe.add(aggregate);
     }

@@ -457,14 +457,17 @@ export class Routing {
   #announcementOf(address: string): Announcement {
     if (this.#timer === null) return {};
     const { spec, services } = this.#deps.view().state;
-    const name = services?.allocations.get(address)?.pool;
+    const vip = services?.allocations.get(address);
+    const own = spec.pools?.find(({ name }) => name === vip?.pool);
+    const isCurrent = own !== undefined && (vip?.retainedFor || poolContains(own, address));
     return (
       this.#vips.get(address) ??
-      spec.pools?.find((pool) => pool.name === name && poolContains(pool, address)) ??
+      (isCurrent ? own : undefined) ??
       // The pool that the VIP was allocated from may no longer have its address, and the controller
-      // may not have updated the allocation yet. So also look for the pool that has the address
-      // now.
+      // may not have updated the allocation yet. It will move the VIP to the pool that has the
+      // address now, or else let the Service retain it.
       spec.pools?.find((pool) => poolContains(pool, address)) ??
+      own ??
       {}
     );
   }

@@ -11,6 +11,8 @@ import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { resourcesOf } from '../../cluster/spec/ownership.ts';
 import { type BgpPeerSpec, gatewayPeers, peersOf } from '../../cluster/spec/routing.ts';
+import { planRelease } from '../../cluster/state/release.ts';
+import { noServices } from '../../cluster/state/services.ts';
 import { type ClusterState, clusterSupports } from '../../cluster/state/state.ts';
 import type { BgpSession } from '../../cluster/status/document.ts';
 import { boundedReply } from '../../cluster/status/speaker-reply.ts';
@@ -87,35 +89,33 @@ export class KubernetesResources {
   }
 
   async release({ name, yes }: ReleasePoolRequest): Promise<ReleasedPool> {
-    const { node } = this.#deps;
-    const { state } = node.view();
-    const { pools, peers } = resourcesOf(state.spec);
-    const deleted = pools.filter((pool) => pool.deleted).map((pool) => pool.name);
-    if (!deleted.includes(name)) {
+    const { clock, node } = this.#deps;
+    const { spec, services: state = noServices } = node.view().state;
+    const release = planRelease(state, spec.pools ?? [], name, clock.wallNow());
+    const { command, services, reservations } = release;
+    if (services.length + reservations.length === 0) {
       throw new OperatingError({
         code: 'bad-request',
-        message: `there is no deleted AddressPool ${JSON.stringify(name.slice(0, 253))} in use`,
+        message: `${JSON.stringify(name.slice(0, 253))} names no retained or reserved address`,
         hint:
-          deleted.length > 0
-            ? `available: ${abridged(deleted)}`
-            : 'delete an AddressPool with kubectl first; for a pool of the spec, use `pool remove`',
+          'edit or delete the AddressPool with kubectl first; for a pool of the spec, use ' +
+          '`pool remove`',
       });
     }
-    const vips = [...(state.services?.allocations.values() ?? [])].filter((it) => it.pool === name);
-    const services = [...new Set(vips.flatMap((vip) => vip.services.map(({ key }) => key)))];
-    if (!yes) {
+    if (services.length > 0 && !yes) {
       throw new OperatingError({
         code: 'needs-confirmation',
-        message: `${abridged(services)} would become unreachable; nothing was changed`,
+        message: `${abridged(services)} would lose an address; nothing was changed`,
         hint: 'repeat it with --yes to confirm',
       });
     }
-    await node.propose({
-      type: 'set-resources',
-      pools: pools.filter((pool) => pool.name !== name),
-      peers,
-    });
-    return { services };
+    await node.propose(command);
+    // The controller would remove the deleted pool too, but not while the API server is down.
+    const { pools, peers } = resourcesOf(node.view().state.spec);
+    const others = pools.filter((pool) => !(pool.deleted && pool.name === name));
+    if (others.length < pools.length)
+      await node.propose({ type: 'set-resources', pools: others, peers });
+    return { services, reservations };
   }
 
   async #poll(): Promise<void> {

@@ -11,14 +11,28 @@ import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { AddressLedger, AllocatorInput } from './address-ledger.ts';
 import { AddressMemory } from './address-memory.ts';
 import type { Claim, Problem } from './outcome.ts';
-import { byPrecedence, candidatePools, fitsRequest, needsDhcp } from './pool-choice.ts';
+import {
+  byPrecedence,
+  candidatePools,
+  fitsRequest,
+  isRequestedKind,
+  needsDhcp,
+} from './pool-choice.ts';
 import type { Service } from './service.ts';
+
+/** How far the search for a free address has come in one pool and family. */
+interface Cursor {
+  readonly rest: Iterator<string>;
+  address: string | undefined;
+  /** The free addresses that it has passed because they are reserved for some namespace. */
+  readonly reserved: string[];
+}
 
 export class AddressChoice {
   readonly #input: AllocatorInput;
   readonly #ledger: AddressLedger;
   readonly #memory: AddressMemory;
-  readonly #cursors = new Map<string, { rest: Iterator<string>; address: string | undefined }>();
+  readonly #cursors = new Map<string, Cursor>();
 
   constructor(input: AllocatorInput, ledger: AddressLedger) {
     this.#input = input;
@@ -28,15 +42,12 @@ export class AddressChoice {
 
   /** One result for each of the Service's families. */
   choose(claim: Claim): (string | Problem)[] {
-    const { service, held } = claim;
+    const { service } = claim;
     const choices = service.families.map((family) => this.#chooseKnown(claim, family));
     return service.families.map((family, at) => {
       const known = choices[at];
       if (known !== undefined) return known;
-      const next = this.#chooseNew(claim, family, this.#poolsFor(claim, family, choices[1 - at]));
-      const current = held.get(family);
-      const isKept = typeof next !== 'string' && current && this.#ledger.poolOf(current)?.deleted;
-      choices[at] = isKept ? current : next;
+      choices[at] = this.#chooseNew(claim, family, this.#poolsFor(claim, family, choices[1 - at]));
       return choices[at];
     });
   }
@@ -54,8 +65,8 @@ export class AddressChoice {
         requested
       );
     }
-    const pool = current === undefined ? undefined : this.#ledger.poolOf(current);
-    const stays = pool !== undefined && fitsRequest(service, pool, family);
+    const pools = current ? [this.#ledger.poolOf(current), this.#ledger.livePoolOf(current)] : [];
+    const stays = pools.some((pool) => pool && isRequestedKind(service, pool, family));
     return this.recall(claim, family, stays) ?? (stays ? current : undefined);
   }
 
@@ -130,7 +141,7 @@ export class AddressChoice {
       const undecided = this.#ledger.undecided(service, pool);
       if (undecided !== null) return undecided;
       const shared = this.#shareable(service, pool, family);
-      if (shared !== undefined) return shared;
+      if (shared !== undefined) return this.#ledger.reservation(service, shared) ?? shared;
       const free = this.#firstFree(claim, pool, family);
       if (free !== undefined && !this.#memory.has(free)) return free;
       remembered ??= free;
@@ -141,6 +152,10 @@ export class AddressChoice {
         : leased;
     }
     if (remembered !== undefined) return remembered;
+    const awaited = pools
+      .flatMap((pool) => this.#cursorOf(pool, family).reserved.find(this.#isFree) ?? [])
+      .flatMap((address) => this.#ledger.reservation(service, address) ?? []);
+    if (awaited[0] !== undefined) return awaited[0];
     if (pools.length > 0) {
       const names = pools.map(({ name }) => name).join(', ');
       const why =
@@ -179,26 +194,37 @@ export class AddressChoice {
 
   /**
    * Returns the pool's next free address. It resumes where the last search ended, so that one run
-   * of the allocator scans each pool only once.
+   * of the allocator scans each pool only once. Reserved addresses come last.
    */
   #firstFree(claim: Claim, pool: PoolSpec, family: IpFamily): string | undefined {
+    const cursor = this.#cursorOf(pool, family);
+    for (; cursor.address !== undefined; cursor.address = cursor.rest.next().value) {
+      const { address } = cursor;
+      if (!this.#isFree(address)) continue;
+      const inUse = this.#ledger.inUse(address);
+      if (inUse !== null) claim.skipped ??= inUse;
+      else if (this.#memory.reservationsOf(address).length > 0) cursor.reserved.push(address);
+      else return address;
+    }
+    return cursor.reserved.find(
+      (address) =>
+        this.#isFree(address) && !this.#ledger.isReservedForOthers(claim.service, address),
+    );
+  }
+
+  #cursorOf(pool: PoolSpec, family: IpFamily): Cursor {
     const key = `${family}/${pool.name}`;
     let cursor = this.#cursors.get(key);
     if (cursor === undefined) {
       const rest = this.#memory.inOrder(poolAddresses(pool, family));
-      cursor = { rest, address: rest.next().value };
+      cursor = { rest, address: rest.next().value, reserved: [] };
       this.#cursors.set(key, cursor);
     }
-    const isUsed = (address: string): boolean =>
-      this.#ledger.users.has(address) ||
-      this.#ledger.published.has(address) ||
-      this.#input.reserved.has(address);
-    for (; cursor.address !== undefined; cursor.address = cursor.rest.next().value) {
-      if (isUsed(cursor.address)) continue;
-      const inUse = this.#ledger.inUse(cursor.address);
-      if (inUse === null) break;
-      claim.skipped ??= inUse;
-    }
-    return cursor.address;
+    return cursor;
   }
+
+  readonly #isFree = (address: string): boolean =>
+    !this.#ledger.users.has(address) &&
+    !this.#ledger.published.has(address) &&
+    !this.#input.reserved.has(address);
 }

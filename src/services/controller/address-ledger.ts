@@ -6,10 +6,11 @@ import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { type Allocation, MAX_ALLOCATIONS } from '../../cluster/state/services.ts';
+import { namespaceOf } from '../avoidance/fair-share.ts';
 import type { AddressMemory } from './address-memory.ts';
 import { DhcpPools } from './dhcp-pools.ts';
 import type { Contest } from './other-balancers.ts';
-import { type Claim, keptByFinalizer, type Problem } from './outcome.ts';
+import { type Claim, keptByFinalizer, type Problem, reservedProblem } from './outcome.ts';
 import { type NamespaceLabels, needsHostRoute, poolAccess } from './pool-choice.ts';
 import type { LanView } from './protocol.ts';
 import type { Service } from './service.ts';
@@ -45,6 +46,11 @@ export interface AllocatorInput {
    * state's format.
    */
   readonly recordsSelectors?: boolean | undefined;
+  /**
+   * Whether allocations may have `arrivalOrder` and the other fields that need version 13 of the
+   * replicated state's format.
+   */
+  readonly recordsOwnership?: boolean | undefined;
   readonly lan?: LanView | undefined;
   readonly namespaces?: NamespaceLabels | undefined;
   /** By name, for the pools with node selectors: the members that match. */
@@ -110,7 +116,7 @@ export class AddressLedger {
     };
   }
 
-  /** Makes {@link poolOf} return a deleted pool for this address, so that its Services keep it. */
+  /** Makes {@link poolOf} return the pool that a retained address came from (retention.ts). */
   retain(address: string, pool: PoolSpec): void {
     this.#retained.set(address, pool);
   }
@@ -152,7 +158,8 @@ export class AddressLedger {
         "or add this Service to the VIP's `services`";
       return { reason: 'AddressNotAllowed', message };
     }
-    if (!this.mayUse(service, this.poolOf(address))) {
+    const pool = this.#users.has(address) ? this.poolOf(address) : this.livePoolOf(address);
+    if (!this.mayUse(service, pool)) {
       const message = `${address} is in no pool of ${this.subject(service)}`;
       return {
         reason: 'AddressNotAllowed',
@@ -167,13 +174,41 @@ export class AddressLedger {
     const conflict = this.#foreign.has(address)
       ? 'another load balancer manages it'
       : this.sharingProblem(service, address);
-    if (conflict === null) return null;
+    if (conflict === null) return this.reservation(service, address);
     const deleted = this.#deleted.find((it) => it !== service && it.ingress.includes(address));
     if (deleted !== undefined) return keptByFinalizer(address, service, deleted);
     return {
       reason: 'AddressConflict',
       message: `${address} is used by another Service: ${conflict}`,
     };
+  }
+
+  /**
+   * Whether the Service must wait, because the address is reserved for a deleted Service of another
+   * namespace. The namespace that had a shared address first never waits. Nor does a Service whose
+   * status has the address, or one that has leased it from a DHCP server.
+   */
+  isReservedForOthers({ namespace, ingress }: Service, address: string): boolean {
+    const records = this.#input.memory?.reservationsOf(address) ?? [];
+    if (records.length === 0 || ingress.includes(address)) return false;
+    const entitled = [...records.map(({ key }) => key), ...this.arrivalsAt(address).slice(0, 1)];
+    if (entitled.some((key) => namespaceOf(key) === namespace)) return false;
+    return !this.#input.pools.some((pool) => pool.dhcp && this.contains(pool, address));
+  }
+
+  reservation(service: Service, address: string): Problem | null {
+    if (!this.isReservedForOthers(service, address)) return null;
+    return reservedProblem(address, this.#input.memory?.reservationsOf(address) ?? []);
+  }
+
+  /** The keys of the Services that had the address before this run, the earliest first. */
+  arrivalsAt(address: string): readonly string[] {
+    const { services = [], arrivalOrder } = this.#input.allocations.get(address) ?? {};
+    const keys = services.map(({ key }) => key);
+    if (arrivalOrder === undefined) return keys;
+    const reserved = this.#input.memory?.reservationsOf(address) ?? [];
+    const known = new Set([...keys, ...reserved.map(({ key }) => key)]);
+    return arrivalOrder.filter((key) => known.has(key));
   }
 
   inUse(address: string): string | null {
@@ -234,10 +269,12 @@ export class AddressLedger {
   }
 
   poolOf(address: string): PoolSpec | undefined {
-    return (
-      this.#retained.get(address) ??
-      this.#input.pools.find((pool) => !pool.deleted && this.contains(pool, address))
-    );
+    return this.#retained.get(address) ?? this.livePoolOf(address);
+  }
+
+  /** The pool that has the address now, even if its Services retain it from another pool. */
+  livePoolOf(address: string): PoolSpec | undefined {
+    return this.#input.pools.find((pool) => !pool.deleted && this.contains(pool, address));
   }
 
   contains(pool: PoolSpec, address: string): boolean {

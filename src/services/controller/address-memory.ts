@@ -1,13 +1,23 @@
 /**
  * Records the addresses that Services have had, so that a Service can get its former one back.
  * Pure.
+ *
+ * Reinstalling a chart deletes its Service for a moment. If a Service of another namespace has
+ * requested that address and is waiting, it would get the address and its clients. So the address
+ * of a deleted Service is *reserved* for the Service's namespace for a while.
  */
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import type { FormerAddress, FormerAddressChanges } from '../../cluster/state/former-addresses.ts';
+import {
+  type FormerAddress,
+  type FormerAddressChanges,
+  isReserved,
+  RESERVATION_MS,
+} from '../../cluster/state/former-addresses.ts';
 import type { Allocation, ServiceUse } from '../../cluster/state/services.ts';
 import { isExternalUse } from './external-ips.ts';
+import type { Service } from './service.ts';
 
 /**
  * When a pool is removed, its Services get new addresses. If the pool returns within this time,
@@ -21,18 +31,47 @@ type Allocations = ReadonlyMap<string, Allocation>;
 /**
  * Returns a record of the former address for each Service that no longer exists, but whose address
  * is still allocated.
+ *
+ * @param reserves whether to reserve these addresses
  */
 export function departures(
   allocations: Allocations,
   services: readonly ServiceUse[],
   atWallMs: number,
+  reserves: boolean,
 ): FormerAddress[] {
   const uids = new Set(services.map(({ uid }) => uid));
+  const reservation = reserves && { reservedUntilWallMs: atWallMs + RESERVATION_MS };
   return [...allocations.values()].flatMap(({ address, services: users }) =>
     users
       .filter((use) => !uids.has(use.uid) && !isExternalUse(use))
-      .map(({ key, uid }) => ({ key, uid, address, displacedBy: '', atWallMs })),
+      .map(({ key, uid }) => ({ key, uid, address, displacedBy: '', atWallMs, ...reservation })),
   );
+}
+
+/**
+ * A restored snapshot may lack a pool that was added later, and that pool's allocations. Their
+ * addresses are then known only from the Services' status, which is about to be rewritten. Returns
+ * those addresses, so that they are remembered as if their pool had just been removed.
+ *
+ * @param isKnown whether an address is allocated, or belongs to a pool or to the spec
+ */
+export function forgottenAddresses(
+  services: readonly Service[],
+  memory: AddressMemory,
+  isKnown: (address: string) => boolean,
+  atWallMs: number,
+): FormerAddress[] {
+  return services.flatMap((service) => {
+    const { key, uid, ingress, isManaged, wroteIngress, leftTo } = service;
+    if (!isManaged || !wroteIngress || leftTo !== undefined) return [];
+    return ingress
+      .filter((address) => !isKnown(address) && ipFamily(address) !== null)
+      .filter((address) =>
+        memory.of(service, ipFamily(address)).every((it) => it.address !== address),
+      )
+      .map((address) => ({ key, uid, address, displacedBy: 'pool', atWallMs }));
+  });
 }
 
 export class AddressMemory {
@@ -42,11 +81,15 @@ export class AddressMemory {
   readonly #addresses = new Set<string>();
   /** The records of each Service, by `namespace/name`, newest first. */
   readonly #byKey: ReadonlyMap<string, readonly FormerAddress[]>;
+  /** The records whose reservation is in force, by address. */
+  readonly #reservations: ReadonlyMap<string, readonly FormerAddress[]>;
   readonly #wallNowMs: number;
 
   constructor(records: readonly FormerAddress[] = [], wallNowMs = 0) {
     this.#byKey = Map.groupBy(records.toReversed(), ({ key }) => key);
     this.#wallNowMs = wallNowMs;
+    const reserved = records.filter((it) => isReserved(it, wallNowMs));
+    this.#reservations = Map.groupBy(reserved, ({ address }) => address);
     for (const { address } of records) {
       this.#addresses.delete(address);
       this.#addresses.add(address);
@@ -55,6 +98,18 @@ export class AddressMemory {
 
   has(address: string): boolean {
     return this.#addresses.has(address);
+  }
+
+  /** The records of the deleted Services for which the address is reserved. */
+  reservationsOf(address: string): readonly FormerAddress[] {
+    return this.#reservations.get(address) ?? [];
+  }
+
+  /** When the next reservation ends; undefined if there is none. */
+  nextExpiryWallMs(): number | undefined {
+    const all = [...this.#reservations.values()].flat();
+    const ends = all.flatMap((it) => it.reservedUntilWallMs ?? []);
+    return ends.length > 0 ? Math.min(...ends) : undefined;
   }
 
   /** The Service's former addresses in this family, newest first. */
@@ -104,7 +159,9 @@ export class AddressMemory {
         const hasPool = pools.some((pool) => !pool.deleted && poolContains(pool, address));
         const cause = hasPool ? (users.length > 0 ? 'sharing' : '') : 'pool';
         const displacedBy = returned.has(`${key} ${ipFamily(address)}`) ? '' : cause;
-        put.set(`${key} ${address}`, { key, uid, address, displacedBy, atWallMs: this.#wallNowMs });
+        const departure = this.reservationsOf(address).findLast((it) => it.uid === uid);
+        const record = { ...departure, key, uid, address, displacedBy, atWallMs: this.#wallNowMs };
+        put.set(`${key} ${address}`, record);
       }
     }
     return { put: [...put.values()], remove };

@@ -8,6 +8,9 @@
  * 4. the addresses that Services request
  * 5. the addresses that Services had before
  * 6. free addresses
+ *
+ * An address leaves a live Service only if the Service's own author or an operator's command asks
+ * for that (retention.ts), or if the Service that had a shared address first ends the sharing.
  */
 
 import { ipFamily } from '../../base/ip.ts';
@@ -20,6 +23,7 @@ import { chosenInterface } from './interface-choice.ts';
 import { type Claim, type Outcome, outcomeOf, type Problem } from './outcome.ts';
 import { fitsRequest } from './pool-choice.ts';
 import type { PoolAddress } from './protocol.ts';
+import { admissionHash, retains } from './retention.ts';
 import { byAge, type Service } from './service.ts';
 import { hasSameTerms, sharedSelector } from './sharing.ts';
 import { takeoverCommand } from './wait-problems.ts';
@@ -40,6 +44,13 @@ export function allocate(input: AllocatorInput): Plan {
   return new Allocator(input).run();
 }
 
+/** An address whose Services no longer all fit together. */
+interface BrokenShare {
+  readonly address: string;
+  /** The Services that were allowed to keep it, in the order of their right to it. */
+  readonly claims: readonly Claim[];
+}
+
 class Allocator {
   readonly #input: AllocatorInput;
   /** What each Service has been given so far in this run, by UID, oldest Service first. */
@@ -47,6 +58,9 @@ class Allocator {
   readonly #pools: ReadonlyMap<string, PoolSpec>;
   readonly #ledger: AddressLedger;
   readonly #choice: AddressChoice;
+  readonly #brokenShares: BrokenShare[] = [];
+  /** By address, the Services that only retain it. */
+  readonly #retainers = new Map<string, readonly Service[]>();
 
   constructor(input: AllocatorInput) {
     this.#input = input;
@@ -71,9 +85,11 @@ class Allocator {
       this.#adopt(claim, this.#published(claim.service));
     for (const allocation of unpublished) this.#keep(allocation);
     for (const claim of claims) this.#adopt(claim, claim.service.ingress);
-    for (const claim of claims) if (claim.service.requested.length > 0) this.#satisfy(claim);
+    const leavers = new Set(this.#brokenShares.flatMap((it) => this.#handDown(it) ?? []));
+    const rest = claims.filter((it) => !leavers.has(it));
+    for (const claim of rest) if (claim.service.requested.length > 0) this.#satisfy(claim);
     this.#swap(claims.filter((it) => it.held.size > 0 && it.problem?.reason === 'AddressConflict'));
-    const others = claims.filter(({ service }) => service.requested.length === 0);
+    const others = rest.filter(({ service }) => service.requested.length === 0);
     const returning = new Set(
       others.filter((it) =>
         it.service.families.some((family) => this.#choice.recall(it, family, false)),
@@ -112,36 +128,88 @@ class Allocator {
   }
 
   /**
-   * Lets the Services of an allocation keep its address. If one of them was edited so that they can
-   * no longer share the address, the edited Service loses it.
+   * Lets the Services of an allocation keep its address. If an edit means that they can no longer
+   * share it, the Service that had the address first keeps it. Otherwise a tenant could join
+   * another team's address, and inherit it when that team changes its sharing key. Among the other
+   * Services, an edited one gives way to an unchanged one.
    */
   #keep(allocation: Allocation): void {
     const { address, services } = allocation;
-    const unchanged: Claim[] = [];
-    const edited: Claim[] = [];
-    for (const { uid, ports } of services) {
-      const claim = this.#claims.get(uid);
-      if (claim === undefined || claim.service.isYielded) continue;
-      (hasSameTerms(claim.service, allocation, ports) ? unchanged : edited).push(claim);
+    const arrivals = this.#ledger.arrivalsAt(address);
+    const users = services
+      .flatMap(({ key, uid, ports }) => {
+        const claim = this.#claims.get(uid);
+        if (claim === undefined || claim.service.isYielded) return [];
+        const isEdited = !hasSameTerms(claim.service, allocation, ports);
+        return { claim, place: arrivals.indexOf(key), isEdited };
+      })
+      .sort((a, b) => a.place - b.place);
+    if (users.length === 0) return;
+    // Until the order of arrival is recorded, no Service is known to be the first.
+    const first = users.splice(0, this.#input.recordsOwnership ? 1 : 0);
+    users.sort((a, b) => Number(a.isEdited) - Number(b.isEdited));
+    const claims = [...first, ...users].map(({ claim }) => claim);
+    const live = this.#ledger.livePoolOf(address);
+    const retainers = this.#retain(allocation, live, claims);
+    const allowed = claims
+      .filter(({ service }) => retainers.includes(service) || this.#ledger.mayUse(service, live))
+      .filter((claim) => lacksFamilyOf(claim, address));
+    if (!this.#share(address, allowed)) this.#brokenShares.push({ address, claims: allowed });
+  }
+
+  /** Gives the address to each Service that fits with those before it. Returns whether all do. */
+  #share(address: string, claims: readonly Claim[]): boolean {
+    for (const claim of claims.filter((it) => lacksFamilyOf(it, address))) {
+      if (this.#ledger.sharingProblem(claim.service, address) === null)
+        this.#ledger.take(claim, address);
     }
+    return claims.every(({ held }) => held.get(ipFamily(address)) === address);
+  }
+
+  /**
+   * The edit that broke a share may also move the first Service to another address. There is then
+   * no reason to renumber the others, so they get the address back. Returns the Service that moves.
+   */
+  #handDown({ address, claims: [first, ...later] }: BrokenShare): Claim | undefined {
+    const family = ipFamily(address);
+    if (first === undefined || first.held.get(family) !== address) return undefined;
+    const undo = this.#ledger.checkpoint();
+    const trial = { ...first, held: new Map(first.held) };
+    this.#satisfy(trial);
+    const awaitsProbe = [...this.#ledger.awaited].some(
+      (it) => ipFamily(it) === family && this.#ledger.users.get(it)?.includes(first.service),
+    );
+    if (trial.held.get(family) === address) {
+      if (!awaitsProbe) {
+        undo();
+        return undefined;
+      }
+      this.#ledger.release(trial, family);
+    }
+    this.#share(address, later);
+    return Object.assign(first, trial);
+  }
+
+  /**
+   * Returns the Services that retain the allocation's address, and records them.
+   *
+   * @param live the pool that has the address now
+   */
+  #retain(allocation: Allocation, live: PoolSpec | undefined, claims: Claim[]): Service[] {
+    const { address } = allocation;
     const pool = this.#pools.get(allocation.pool);
-    const isRefused = ({ service }: Claim): boolean =>
-      !this.#ledger.mayUse(service, this.#ledger.poolOf(address));
-    if (
-      pool?.deleted &&
-      this.#ledger.contains(pool, address) &&
-      [...unchanged, ...edited].some(isRefused)
-    )
-      this.#ledger.retain(address, pool);
-    for (const claim of [...unchanged, ...edited]) {
-      const { service } = claim;
-      if (
-        !lacksFamilyOf(claim, address) ||
-        !this.#ledger.mayUse(service, this.#ledger.poolOf(address))
-      )
-        continue;
-      if (this.#ledger.sharingProblem(service, address) === null) this.#ledger.take(claim, address);
-    }
+    if (pool === undefined || !(pool.deleted || this.#input.recordsOwnership)) return [];
+    const isOffered = (service: Service): boolean =>
+      this.#ledger.mayUse(service, live) && (live === pool || service.pool !== pool.name);
+    const others = claims.map(({ service }) => service).filter((it) => !isOffered(it));
+    if (others.length === 0) return [];
+    const isInPool = this.#ledger.contains(pool, address);
+    // A range may have been narrowed precisely because a host now has this address.
+    if (!isInPool && (pool.dhcp || this.#input.reserved.has(address))) return [];
+    const retainers = others.filter((it) => retains(it, allocation, pool, isInPool));
+    if (retainers.length > 0) this.#ledger.retain(address, pool);
+    this.#retainers.set(address, retainers);
+    return retainers;
   }
 
   /**
@@ -271,6 +339,27 @@ class Allocator {
       ...(selectedMembers && { selectedMembers }),
       ...chosenInterface(users, this.#pools.get(pool)),
       ...(this.#input.recordsSelectors && sharedSelector(users)),
+      ...(this.#input.recordsOwnership && this.#ownership(address, users, this.#pools.get(pool))),
+    };
+  }
+
+  /** The fields from which the next run decides who keeps the address. */
+  #ownership(address: string, users: readonly Service[], pool?: PoolSpec): Partial<Allocation> {
+    const keys = users.map(({ key }) => key);
+    const reserved = this.#input.memory?.reservationsOf(address) ?? [];
+    const entitled = new Set([...keys, ...reserved.map(({ key }) => key)]);
+    const arrivals = new Set([...this.#ledger.arrivalsAt(address), ...keys]);
+    const arrivalOrder = [...arrivals].filter((key) => entitled.has(key));
+    const retainers = users.filter((it) => this.#retainers.get(address)?.includes(it));
+    const hash =
+      retainers.length > 0
+        ? this.#input.allocations.get(address)?.admissionHash
+        : admissionHash(pool);
+    return {
+      ...(arrivalOrder.length > 1 && { arrivalOrder }),
+      ...(retainers.length > 0 && { retainedFor: retainers.map(({ key }) => key).sort() }),
+      ...(hash !== undefined && { admissionHash: hash }),
+      ...(pool?.dhcp && { isLeased: true }),
     };
   }
 }

@@ -321,7 +321,7 @@ export class Controller {
         wasRestored: (service) => session.publisher.wasRestored(service),
       };
       const reconciled = reconcile(config(), allocations, observed);
-      const { changes, outcomes, unprobed, egress, notices } = reconciled;
+      const { changes, outcomes, unprobed, egress, notices, repeatAtWallMs } = reconciled;
       this.#probes.request(
         unprobed,
         outcomes.some(({ problem }) => problem !== null),
@@ -340,7 +340,12 @@ export class Controller {
       // This pause bounds the rate of Raft entries and this process's CPU use, however often
       // objects change in Kubernetes.
       await sleep(clock, Math.max(MIN_PAUSE_MS, 2 * tookMs));
+      const timer =
+        repeatAtWallMs === undefined
+          ? null
+          : clock.after(Math.max(0, repeatAtWallMs - clock.wallNow()), () => this.wake());
       await this.#changed.promise;
+      timer?.cancel();
     }
   }
 

@@ -5,6 +5,7 @@ import type { IpFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
 import type { EgressReason } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import { type Allocation, selectionProblem } from '../../cluster/state/services.ts';
 import type { DhcpProblem } from './dhcp-pools.ts';
 import type { Condition } from './ingress.ts';
@@ -19,6 +20,7 @@ export interface Problem {
     | 'AddressConflict'
     | 'AddressInUse'
     | 'AddressNotReleased'
+    | 'AddressReserved'
     | 'AddressUnverified'
     | 'ControlPlaneVip'
     | 'NoPool'
@@ -26,6 +28,7 @@ export interface Problem {
     | 'NoSelectedNode'
     | 'OtherLoadBalancer'
     | 'PoolExhausted'
+    | 'PoolChanged'
     | 'PoolDeleted'
     | 'InterfaceNotInPool'
     | 'SpreadNotApplied'
@@ -83,7 +86,12 @@ export function outcomeOf(
   const unheld = isUnserved ? noLocalEndpoint : unselected;
   const own = addresses.flatMap((it) => pools.get(allocations.get(it)?.pool ?? '') ?? []);
   const isParked = own.some((pool) => pool.interface === nowhere);
-  const [orphaned = null] = own.filter(({ deleted }) => deleted).map(poolDeleted);
+  const [orphaned = null] = addresses.flatMap((address) => {
+    const vip = allocations.get(address);
+    const pool = pools.get(vip?.pool ?? '');
+    const isRetained = pool?.deleted || vip?.retainedFor?.includes(service.key);
+    return pool && isRetained ? retainedProblem(pool, address) : [];
+  });
   const [unused = null] = addresses.flatMap((address): Problem[] => {
     const vip = allocations.get(address);
     const why = interfaceProblem(service, vip, pools.get(vip?.pool ?? ''));
@@ -150,9 +158,22 @@ function spreadProblem(
   return pool.interfaces === undefined ? null : ignored(`pool ${pool.name} has several interfaces`);
 }
 
-function poolDeleted({ name }: PoolSpec): Problem {
+function retainedProblem({ name, deleted }: PoolSpec, address: string): Problem {
+  const cause = deleted
+    ? `the AddressPool ${name} was deleted`
+    : `the pool ${name} no longer offers ${address} to this Service`;
   const message =
-    `the AddressPool ${name} was deleted; this Service keeps its address until another pool can ` +
-    `take it, or until \`holdfast pool release ${name}\``;
-  return { reason: 'PoolDeleted', message };
+    `${cause}; this Service keeps its address until it requests another, or until an operator ` +
+    `runs \`holdfast pool release ${address}\``;
+  return { reason: deleted ? 'PoolDeleted' : 'PoolChanged', message };
+}
+
+/** The Event is readable in another namespace, so it does not name the deleted Service. */
+export function reservedProblem(address: string, records: readonly FormerAddress[]): Problem {
+  const endWallMs = Math.max(...records.map((it) => it.reservedUntilWallMs ?? 0));
+  const end = new Date(endWallMs).toISOString().replace(/\.\d+/, '');
+  const message =
+    `${address} is reserved until ${end} for a deleted Service of another namespace; ` +
+    `to end the wait, run \`holdfast pool release ${address}\``;
+  return { reason: 'AddressReserved', message };
 }

@@ -45,7 +45,12 @@ export function needsDhcp({ wantsDhcp }: Service, family: IpFamily): boolean {
 
 /** Whether the pool exists, and is of the name and kind that the Service requests. */
 export function fitsRequest(service: Service, pool: PoolSpec, family: IpFamily): boolean {
-  if (pool.deleted || (needsDhcp(service, family) && !pool.dhcp)) return false;
+  return !pool.deleted && isRequestedKind(service, pool, family);
+}
+
+/** Like {@link fitsRequest}, but also true for a deleted pool. */
+export function isRequestedKind(service: Service, pool: PoolSpec, family: IpFamily): boolean {
+  if (needsDhcp(service, family) && !pool.dhcp) return false;
   return service.pool === '' || service.pool === pool.name;
 }
 

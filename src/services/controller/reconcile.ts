@@ -1,13 +1,14 @@
 /** Compares Kubernetes with the replicated state and lists the changes to commit. Pure. */
 
 import { supports } from '../../cluster/features.ts';
+import { poolContains } from '../../cluster/spec/pools.ts';
 import type {
   ControllerFinding,
   ControllerFindings,
 } from '../../cluster/state/controller-findings.ts';
-import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
+import type { FormerAddress, FormerAddressChanges } from '../../cluster/state/former-addresses.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
-import { AddressMemory, departures } from './address-memory.ts';
+import { AddressMemory, departures, forgottenAddresses } from './address-memory.ts';
 import type { Plan, ProbeResults } from './allocator.ts';
 import { changesTo, type Desired } from './changes.ts';
 import { type CiliumView, withCilium, withEnvoyServices } from './cilium.ts';
@@ -69,6 +70,8 @@ export interface Reconciled extends Pick<Plan, 'unprobed'> {
   readonly outcomes: readonly Outcome[];
   readonly egress: EgressPlan['descriptions'];
   readonly notices: Notices;
+  /** When to reconcile again even if nothing changes, because a reservation then ends. */
+  readonly repeatAtWallMs: number | undefined;
 }
 
 /** What each step of the planning reads. */
@@ -102,9 +105,7 @@ export function reconcile(
     nodeIds: topology.nodeIds(),
     notReadyIds: config.notReadyIds && topology.notReadyIds(),
     allocations: served.allocations,
-    former: supports(config.format, 'former-addresses')
-      ? memory.changes(allocations, plan.allocations, config.pools)
-      : undefined,
+    former: supports(config.format, 'former-addresses') ? planFormer(situation, plan) : undefined,
     findings: config.findings && planFindings(situation, plan, config.findings),
     kubelets: config.deadNodes && watchedKubelets(config, topology, nodes, hasServices),
     discovery,
@@ -121,6 +122,7 @@ export function reconcile(
     unprobed: plan.unprobed,
     egress: served.descriptions,
     notices: noticesOf(plan, topology),
+    repeatAtWallMs: memory.nextExpiryWallMs(),
   };
 }
 
@@ -149,8 +151,10 @@ function situationOf(
     ...[...config.members, ...discovery.apiServers].map(({ address }) => address),
     ...nodes.flatMap(({ addresses }) => addresses),
   ]);
+  const managed = marked.filter(({ isManaged }) => isManaged);
+  const reserves = supports(config.format, 'address-ownership');
   const memory = new AddressMemory(
-    [...former, ...departures(allocations, marked, wallNowMs)],
+    [...former, ...departures(allocations, managed, wallNowMs, reserves)],
     wallNowMs,
   );
   const others = withOtherBalancers(marked, {
@@ -200,6 +204,7 @@ function planAddresses(situation: Situation): VipPlan {
       reserved,
       memory,
       recordsSelectors: supports(config.format, 'selector-hashes'),
+      recordsOwnership: supports(config.format, 'address-ownership'),
       membersWithEndpoint: ({ key }, address) => topology.membersWithEndpoint(key, address),
       isHealthChecked: ({ key }, address) =>
         supports(config.format, 'health-check-ports') && topology.hasReadyEndpoint(key, address),
@@ -207,6 +212,17 @@ function planAddresses(situation: Situation): VipPlan {
     vipTermsOf(config, topology),
   );
   return withEndpointWarnings(allocated, config, topology);
+}
+
+function planFormer(situation: Situation, plan: Plan): FormerAddressChanges {
+  const { config, services, allocations, memory, reserved, wallNowMs = 0 } = situation;
+  const { put, remove } = memory.changes(allocations, plan.allocations, config.pools);
+  const isKnown = (address: string): boolean =>
+    allocations.has(address) ||
+    plan.allocations.has(address) ||
+    reserved.has(address) ||
+    config.pools.some((pool) => poolContains(pool, address));
+  return { put: [...put, ...forgottenAddresses(services, memory, isKnown, wallNowMs)], remove };
 }
 
 /** Adds what the holders need to each allocation: spreading, external ports, egress, placement. */

@@ -243,12 +243,7 @@ export class ResourceSync {
       const { name } = object;
       const pool = resources.pools.find((each) => each.name === name && !each.deleted);
       const reserved = config().findings?.reserved.find((it) => it.pool === name)?.count;
-      const status = poolStatus(
-        pool,
-        refusedPools.get(name),
-        used.get(name)?.length ?? 0,
-        reserved,
-      );
+      const status = poolStatus(pool, refusedPools.get(name), used.get(name) ?? [], reserved);
       await this.#write('AddressPool', object, status);
     }
     for (const object of peers) {

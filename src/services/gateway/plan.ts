@@ -1,7 +1,7 @@
 /** Derives the routes through the pools' gateways from the spec and this host's links. Pure. */
 import { ipFamily } from '../../base/ip.ts';
 import { type Gateway, gatewaySlots, gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
-import { formatRange, parseRange } from '../../cluster/spec/pools.ts';
+import { formatRange, parseRange, poolContains } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { GatewayRoute } from '../../vip/gateway.ts';
@@ -20,10 +20,12 @@ export function gatewayRoutes(
   ownAddress: string | null,
 ): GatewayRoute[] {
   const slots = gatewaySlots(state.spec.pools);
-  // Put the deleted pools first, because the first routing rule that matches applies. An address
-  // that a Service still has from a deleted pool may also lie within another pool, and must keep
-  // using the deleted pool's gateway.
-  const pools = state.spec.pools?.toSorted((a, b) => Number(!a.deleted) - Number(!b.deleted)) ?? [];
+  // The first routing rule that matches applies. An address that a Service retains from one pool
+  // may also lie within another pool, and must keep using the former pool's gateway.
+  const vips = [...(state.services?.allocations.values() ?? [])];
+  const retaining = new Set(vips.flatMap(({ pool, retainedFor }) => (retainedFor ? pool : [])));
+  const rankOf = ({ name, deleted }: PoolSpec): number => (deleted || retaining.has(name) ? 0 : 1);
+  const pools = state.spec.pools?.toSorted((a, b) => rankOf(a) - rankOf(b)) ?? [];
   return pools.flatMap((pool) =>
     gatewaysOf(pool).flatMap((gateway): GatewayRoute[] => {
       const { family, address, prefixLength } = gateway;
@@ -53,10 +55,13 @@ export function gatewayRoutes(
 }
 
 function rangesOf({ services }: ClusterState, pool: PoolSpec): readonly string[] {
-  if (!pool.dhcp && !pool.deleted)
-    return pool.addresses.flatMap((text) => parseRange(text) ?? []).map(formatRange);
-  const vips = [...(services?.allocations.values() ?? [])];
-  return vips.filter((vip) => vip.pool === pool.name).map(({ address }) => address);
+  const hasRanges = !pool.dhcp && !pool.deleted;
+  const ranges = hasRanges ? pool.addresses.flatMap((text) => parseRange(text) ?? []) : [];
+  // A Service may retain an address that has been removed from the pool's ranges.
+  const others = [...(services?.allocations.values() ?? [])].filter(
+    (vip) => vip.pool === pool.name && !(hasRanges && poolContains(pool, vip.address)),
+  );
+  return [...ranges.map(formatRange), ...others.map(({ address }) => address)];
 }
 
 const firstOf = (range: string): string => range.split('-')[0] ?? '';

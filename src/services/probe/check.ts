@@ -75,12 +75,14 @@ const fail = (message: string, hint: string): StepResult => ({ status: 'fail', m
 const poolRemedies: Readonly<Record<string, string>> = {
   NoPool: "add a pool for the Service's namespace, labels and IP family",
   PoolExhausted: 'add addresses to the pool, or add another pool',
+  PoolChanged: 'or undo the edit of the pool or of the labels',
   PoolDeleted: 'create the AddressPool again, or release its addresses',
   NamespaceUnknown: 'run `holdfast kubernetes set` to grant access to namespaces',
 };
 const addressRemedies: Readonly<Record<string, string>> = {
   AddressNotAllowed: "request an address from one of the namespace's pools",
   AddressConflict: 'request another address, or give both Services the same sharing key',
+  AddressReserved: 'or request another address',
   AddressNotReleased: 'or request another address',
   SpreadNotApplied: 'or remove the annotation',
   ControlPlaneVip: "correct that, or remove the Service from the VIP's `services` in the spec",

@@ -1,6 +1,9 @@
 /** The `status` of each resource. Pure. */
+import { abridged } from '../../base/words.ts';
 import { poolSize } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
+import { countInPool, retainedUses } from '../../cluster/state/pool-usage.ts';
+import type { Allocation } from '../../cluster/state/services.ts';
 import type { Refusal } from './plan.ts';
 
 export interface Condition {
@@ -38,14 +41,23 @@ export interface PeerSessions {
 export function poolStatus(
   pool: PoolSpec | undefined,
   refusal: Refusal | undefined,
-  used: number,
+  vips: readonly Allocation[],
   reserved = 0,
 ): ResourceStatus {
+  const condition = ready(pool !== undefined, refusal);
+  if (pool === undefined) return { used: undefined, free: undefined, conditions: [condition] };
+  const retained = retainedUses(vips);
+  const note = retained.length > 0 &&
+    refusal === undefined && {
+      reason: 'AddressesRetained',
+      message:
+        `in effect, but still serves ${abridged(retained)}; to renumber on purpose, run ` +
+        `\`holdfast pool release ${pool.name}\``,
+    };
   return {
-    used: pool && used,
-    free:
-      pool === undefined || pool.dhcp ? undefined : Math.max(0, poolSize(pool) - used - reserved),
-    conditions: [ready(pool !== undefined, refusal)],
+    used: vips.length,
+    free: pool.dhcp ? undefined : Math.max(0, poolSize(pool) - countInPool(pool, vips) - reserved),
+    conditions: [{ ...condition, ...note }],
   };
 }
 

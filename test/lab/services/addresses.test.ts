@@ -133,7 +133,7 @@ test('the addresses of Services', async (t) => {
   await step(
     'released addresses and refused resources degrade the verdict, but allow maintenance',
     async () => {
-      assert.match((await n1.cli(['pool', 'release', 'default'])).stderr, /no deleted AddressPool/);
+      assert.match((await n1.cli(['pool', 'release', vip(201)])).stderr, /no retained or reserved/);
       await api.call('DELETE', `${pools}/default`);
       await status(/was deleted/);
       assert.match((await n1.cli(['pool', 'release', 'default'])).stderr, /default\/a.*--yes/s);
@@ -182,9 +182,9 @@ test('the addresses of Services', async (t) => {
     );
     const patch = { spec: { externalTrafficPolicy: 'Cluster' } };
     await api.call('PATCH', path('one'), patch);
-    await serves('one', 206);
-    await api.call('PATCH', path('two'), patch);
     await serves('one', 205);
+    await has('two', 206);
+    await api.call('PATCH', path('two'), patch);
     await serves('two', 205, 81);
   });
 
@@ -222,6 +222,65 @@ test('the addresses of Services', async (t) => {
     assert.equal(await connects(215, 81), false);
     await create('default', { name: 'own' }, { externalIPs: [vip(215)] });
     await serves('shop', 215, 81);
+  });
+
+  const inTenant = '/api/v1/namespaces/tenant/services';
+  const request = (name: string, host: number, port: number, annotations = {}): Promise<unknown> =>
+    api.call('POST', inTenant, {
+      metadata: { name, annotations },
+      spec: { type: 'LoadBalancer', loadBalancerIP: vip(host), ports: [{ port }] },
+    });
+  const tenantHas = (name: string, host: number): Promise<void> =>
+    shows(
+      async () => {
+        const { status } = await api.call<V1Service>('GET', `${inTenant}/${name}`);
+        return status?.loadBalancer?.ingress?.[0]?.ip;
+      },
+      RegExp(`^${vip(host)}$`),
+    );
+
+  await step('an owner locks a tenant out by changing its key, under a new leader', async () => {
+    const keyed = (key: string) => ({ 'holdfast/sharing-key': key });
+    // The tenant's Service is the older one, and joins later.
+    await request('guest', 217, 81, keyed('k'));
+    await api.createService('owner', { loadBalancerIP: vip(216) }, keyed('k'));
+    await serves('owner', 216);
+    await api.call('PATCH', `${inTenant}/guest`, { spec: { loadBalancerIP: vip(216) } });
+    await tenantHas('guest', 216);
+    await n1.must(['transfer', 'n3']);
+    await api.call('PATCH', path('owner'), { metadata: { annotations: keyed('new') } });
+    await warns('guest', 'AddressConflict', /same holdfast\/sharing-key/);
+    await serves('owner', 216);
+  });
+
+  await step('a reinstalled Service gets its address back from a new leader', async () => {
+    await remove('owner');
+    await warns('guest', 'AddressReserved', /reserved until 2.*pool release 10.77.0.216/);
+    await n1.must(['transfer', 'n2']);
+    await api.createService('owner');
+    await serves('owner', 216);
+    await remove('owner');
+    await untilAnswered(lab, [vip(216)], /^$/);
+    assert.match(await n1.must(['pool', 'release', vip(216)]), /ended the reservation/);
+    await tenantHas('guest', 216);
+  });
+
+  await step('narrowing a range fails no connection, until the address is released', async () => {
+    const target = { address: vip(202), port: SERVICE_PORT, everyMs: 50 };
+    await using traffic = await Traffic.start(client, target);
+    const addresses = [`${vip(200)}-${vip(201)}`, `${vip(203)}-${vip(220)}`];
+    await api.call('PATCH', `${pools}/default`, { spec: { addresses } });
+    await warns('b', 'PoolChanged', /pool release 10.77.0.202/);
+    await poolShows('default', /10.77.0.202 of default\/b.*pool release default/);
+    await status(/^HEALTHY[\s\S]*no longer offers 10.77.0.202 of default\/b/);
+    await n1.must(['transfer', 'n3']);
+    await api.createService('later');
+    await serves('later', 207);
+    assert.deepEqual((await traffic.stop()).failures, []);
+    assert.match((await n1.cli(['pool', 'release', 'default'])).stderr, /default\/b.*--yes/s);
+    await n1.must(['pool', 'release', 'default', '--yes']);
+    await serves('b', 208);
+    await poolShows('default', /"reason":"Applied"/);
   });
 
   await step("a pool of a member's address has none free", async () => {

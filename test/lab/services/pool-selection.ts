@@ -61,6 +61,9 @@ export async function selectByLabels(lab: Lab, api: KubeApi): Promise<void> {
   await n1.must(['kubernetes', 'set', '--kubeconfig', api.kubeconfig]);
   await gets('gold', goldVip);
   await label('namespaces/shop', { tier: 'tin' });
+  await reports(/the pool gold no longer offers 10.77.0.251 of shop\/gold/);
+  assert.equal(await addressOf('gold'), goldVip);
+  await n1.must(['pool', 'release', 'gold', '--yes']);
   await until(async () => (await addressOf('gold')) !== goldVip, { what: 'another address' });
 
   await reports(/^degraded.*no member's Node matches the nodeSelectors of the pool edge/m);

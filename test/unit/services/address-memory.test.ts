@@ -1,115 +1,13 @@
 /** Former addresses, deleted pools and tenants, through the controller and the replicated state. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { V1ServiceSpec } from '@kubernetes/client-node';
 import fc from 'fast-check';
-import { defined } from '../../../src/base/assert.ts';
-import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { MAX_FORMER_ADDRESSES } from '../../../src/cluster/state/former-addresses.ts';
-import { noServices, withAllocations } from '../../../src/cluster/state/services.ts';
-import { servicesFromProto, servicesToProto } from '../../../src/cluster/state/services-codec.ts';
-import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
-import { reconcile } from '../../../src/services/controller/reconcile.ts';
-import { type Service, summarizeService } from '../../../src/services/controller/service.ts';
-import { planResources } from '../../../src/services/resources/plan.ts';
+import type { Service } from '../../../src/services/controller/service.ts';
+import { high, low, type Pools, service, World } from './address-world.ts';
 
-interface Options extends V1ServiceSpec {
-  readonly annotations?: Record<string, string>;
-  readonly namespace?: string;
-  readonly uid?: string;
-  readonly port?: number;
-}
-
-/** The specs of AddressPools, by name. */
-type Pools = Readonly<Record<string, Record<string, unknown>>>;
-
-const connection: ControllerConfig['connection'] = {
-  id: 'c',
-  server: '',
-  serverName: '',
-  caCertificate: '',
-  tokenHash: '',
-  loadBalancerClass: 'holdfast',
-  isDefault: true,
-  addsBackends: false,
-  apiServers: [],
-  nonMemberNodes: [],
-};
-const fixed = {
-  connection,
-  token: '',
-  servers: [],
-  members: [],
-  vips: [],
-  backends: [],
-  excludedIds: [],
-  nodeIds: [],
-};
-
-function service(name: string, options: Options = {}): Service {
-  const { annotations = {}, namespace = 'default', uid = name, port = 80, ...spec } = options;
-  const object = {
-    metadata: { name, uid, namespace, annotations },
-    spec: { type: 'LoadBalancer', ports: [{ port }], selector: { app: 'web' }, ...spec },
-  };
-  return defined(summarizeService(object, connection) ?? undefined, 'a Service');
-}
-
-const low = { addresses: ['10.0.0.1-10.0.0.3'] };
-const high = { addresses: ['10.0.0.11-10.0.0.13'] };
 const [a, b, c, d] = [service('a'), service('b'), service('c'), service('d')];
-
-class World {
-  state = noServices;
-  pools: readonly PoolSpec[] = [];
-  wallNowMs = 0;
-  format = 9;
-  #ingress = new Map<string, readonly string[]>();
-
-  /** Reconciles until nothing changes. Returns the last byte of each address, and any problem. */
-  settle(wanted: readonly Service[], pools: Pools = { low }): string {
-    for (let round = 0; round < 10; round++) {
-      const { allocations, formerAddresses: former, findings = noFindings } = this.state;
-      this.pools = planResources({
-        pools: Object.entries(pools).map(([name, spec]) => ({ name, spec, created: '' })),
-        peers: [],
-        current: { pools: this.pools, peers: [] },
-        taken: { pools: [], peers: [], vips: [] },
-        usedPools: [...allocations.values()].map(({ pool }) => pool),
-        secretProblem: () => null,
-      }).resources.pools;
-      const services = wanted.map((it) => ({
-        ...it,
-        ingress: this.#ingress.get(it.uid) ?? [],
-        wroteIngress: true,
-      }));
-      const config = {
-        ...fixed,
-        pools: this.pools,
-        format: this.format,
-        ...(this.format > 8 && { findings }),
-      };
-      const observed = { services, nodes: [], slices: [], former, wallNowMs: this.wallNowMs };
-      const { changes, outcomes } = reconcile(config, allocations, observed);
-      for (const change of changes) {
-        assert.ok(change.type === 'set-allocations' && commandFormat(change) <= this.format);
-        this.state = withAllocations(this.state, change);
-      }
-      this.state = servicesFromProto(servicesToProto(this.state));
-      this.#ingress = new Map(outcomes.map((it) => [it.service.uid, it.addresses]));
-      if (changes.length > 0) continue;
-      return outcomes
-        .map(
-          ({ addresses, problem }) =>
-            `${addresses[0]?.split('.')[3] ?? ''}${problem?.reason ?? ''}`,
-        )
-        .join(' ');
-    }
-    return assert.fail('the controller does not converge');
-  }
-}
 
 test('other Services get a former address last, the longest unused first', () => {
   const world = new World();
@@ -137,7 +35,7 @@ test('a former address is spared in favor of an equal pool, but not of a less pr
   }
 });
 
-test('a deleted pool serves its own Services until another can take them', () => {
+test('a deleted pool serves its own Services until they are released', () => {
   const world = new World();
   const pinned = service('b', { loadBalancerIP: '10.0.0.3' });
   world.settle([a, pinned]);
@@ -148,6 +46,8 @@ test('a deleted pool serves its own Services until another can take them', () =>
   );
   for (const pools of [{ low: { addresses: ['x'] } }, { team: { ...low, namespaces: ['team'] } }])
     assert.equal(world.settle([a, pinned], pools), '1PoolDeleted 3PoolDeleted');
+  assert.equal(world.settle([a, pinned], { high }), '1PoolDeleted 3PoolDeleted');
+  world.release('10.0.0.1');
   assert.equal(world.settle([a, pinned], { high }), '11 3PoolDeleted');
   assert.equal(world.settle([a, pinned], { high, renamed: low }), '1 3');
   assert.deepEqual(
@@ -156,10 +56,12 @@ test('a deleted pool serves its own Services until another can take them', () =>
   );
 });
 
-test('undoing an edit of a range restores the addresses, and they then stay', () => {
+test('undoing a released edit of a range restores the addresses, and they then stay', () => {
   const world = new World();
   world.settle([b]);
   assert.equal(world.settle([a, b]), '2 1');
+  world.settle([a, b], { low: high });
+  world.release('low');
   assert.equal(world.settle([a, b], { low: high }), '11 12');
   assert.equal(world.settle([a, b]), '2 1');
   assert.equal(world.settle([a, b], { low, high }), '2 1');
@@ -168,6 +70,8 @@ test('undoing an edit of a range restores the addresses, and they then stay', ()
 test('after a day, a returning pool leaves a working address alone', () => {
   const world = new World();
   world.settle([a]);
+  world.settle([a], { high });
+  world.release('low');
   world.settle([a], { high });
   world.wallNowMs += 24 * 3_600_000;
   assert.equal(world.settle([a], { low, high }), '11');
@@ -188,11 +92,11 @@ test('Services rejoin each time that they change their policy one after the othe
     );
   assert.deepEqual(['CCC', 'LCC', 'LLC', 'LLL', 'LLC', 'CLC', 'CCC'].map(settle), [
     '1 1 1',
-    '2 1 1',
-    '2 2 1',
+    '1 2 2',
+    '1 1 2',
     '1 1 1',
-    '1 1 3',
-    '3 1 3',
+    '1 1 2',
+    '1 3 1',
     '1 1 1',
   ]);
 });
@@ -223,7 +127,10 @@ test("one namespace's externalIPs cannot fill the port table", () => {
 test('a Service that had an address counts as lost, and a new one as pending', () => {
   const world = new World();
   world.settle([a, b]);
-  world.settle([a, b, c], { low: { addresses: ['10.0.0.1'] } });
+  const narrowed = { low: { addresses: ['10.0.0.1'] } };
+  world.settle([a, b], narrowed);
+  world.release('low');
+  world.settle([a, b, c], narrowed);
   const { lost, pending } = world.state.findings ?? noFindings;
   assert.deepEqual(
     [lost, pending].map(({ first }) => first.map((it) => it.subject)),
@@ -231,14 +138,6 @@ test('a Service that had an address counts as lost, and a new one as pending', (
   );
   world.settle([a, b, c]);
   assert.deepEqual(world.state.findings, noFindings);
-});
-
-test('nothing is recorded while a member has an older state format', () => {
-  const world = new World();
-  world.format = 8;
-  world.settle([a, b, c, d]);
-  world.settle([]);
-  assert.equal(world.state.formerAddresses, undefined);
 });
 
 test('the memory is bounded, and restores thousands of Services', () => {

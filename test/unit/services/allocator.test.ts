@@ -50,6 +50,7 @@ function plan(services: readonly Service[], before?: Plan, pools = [main]): Plan
     pools,
     reserved: new Set([vip]),
     recordsSelectors: true,
+    recordsOwnership: true,
     membersWithEndpoint: () => ['n1'],
   });
 }
@@ -104,13 +105,13 @@ test('a dual-stack Service takes both addresses from one pool if one can serve i
   assert.deepEqual(addresses(partners), ['10.0.0.2', '10.0.0.2 fd00::1']);
 });
 
-test('of two Local Services on one address, the one whose selector is edited loses it', () => {
+test('of two Local Services on one address, the later one loses it if their selectors differ', () => {
   const local = (name: string, port: number, app: string): Service =>
     service(name, { annotations, port, externalTrafficPolicy: 'Local', selector: { app } });
   const before = plan([local('a', 80, 'web'), local('b', 81, 'web')]);
   const after = (a: string, b: string): string[] =>
     results(plan([local('a', 80, a), local('b', 81, b)], before));
-  assert.deepEqual(after('new', 'web'), ['10.0.0.3', '10.0.0.2']);
+  assert.deepEqual(after('new', 'web'), ['10.0.0.2', '10.0.0.3']);
   assert.deepEqual(after('web', 'new'), ['10.0.0.2', '10.0.0.3']);
   assert.deepEqual(after('new', 'new'), ['10.0.0.2', '10.0.0.2']);
 });
@@ -182,13 +183,13 @@ test('RequireDualStack gets both families or none; PreferDualStack gets what the
   ]);
 });
 
-test('the Service whose edit ends the sharing is the one that moves', () => {
-  const b = service('b', { annotations, port: 81 });
-  const before = plan([service('a', { annotations }), b]);
-  assert.deepEqual(results(before), ['10.0.0.2', '10.0.0.2']);
+test('of the later Services on an address, the one whose edit ends the sharing moves', () => {
+  const [a, c] = [service('a', { annotations, port: 79 }), service('c', { annotations, port: 81 })];
+  const before = plan([a, service('b', { annotations }), c]);
+  assert.deepEqual(results(before), ['10.0.0.2', '10.0.0.2', '10.0.0.2']);
   for (const edit of [{ port: 81 }, { annotations: {} }, { externalTrafficPolicy: 'Local' }]) {
-    const a = service('a', { annotations, ingress: '10.0.0.2', ...edit });
-    assert.deepEqual(results(plan([a, b], before)), ['10.0.0.3', '10.0.0.2']);
+    const b = service('b', { annotations, ingress: '10.0.0.2', ...edit });
+    assert.deepEqual(results(plan([a, b, c], before)), ['10.0.0.2', '10.0.0.3', '10.0.0.2']);
   }
 });
 
@@ -230,6 +231,15 @@ test('hundreds of new addresses are probed at once, and allocated only afterward
   const free = new Set(waiting.unprobed.map(({ address }) => address));
   const done = probedPlan(services, { inUse: new Map(), isProbed: (it) => free.has(it) });
   assert.deepEqual([free.size, new Set(done.allocations.keys()), done.unprobed], [301, free, []]);
+});
+
+test('the later Services keep a shared address that the first one leaves with its key', () => {
+  const b = service('b', { annotations, port: 81, ingress: '10.0.0.2' });
+  const before = plan([service('a', { annotations }), b]);
+  const a = service('a', { loadBalancerIP: '10.0.0.4', ingress: '10.0.0.2' });
+  assert.deepEqual(results(plan([a, b], before)), ['10.0.0.4', '10.0.0.2']);
+  const probes = { inUse: new Map(), isProbed: () => false };
+  assert.deepEqual(results(probedPlan([a, b], probes, before)), ['', '10.0.0.2']);
 });
 
 test('a probe neither delays nor rejects an adoption, and a Service keeps its address meanwhile', () => {
