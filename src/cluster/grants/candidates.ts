@@ -1,7 +1,7 @@
 /**
  * Answers the questions that placement asks about the live members: which of them can hold a
- * Service VIP, which is best, and whether the VIP should leave its holder. Pure. placement-order.ts
- * lists the comparisons that decide between two members.
+ * Service VIP, which is best, and whether the VIP should leave its holder. Pure.
+ * ../state/serving.ts judges each member by itself, and placement-order.ts compares two members.
  *
  * - A member's *load* is the number of VIPs that are assigned to it.
  * - A member's *rank* says how reliably it forwards a VIP's traffic to the pods. That is the job of
@@ -16,14 +16,13 @@
 import type { Index, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, outranks, rankSubject, UNROUTED } from '../route-rank.ts';
 import { MAX_FORMER_OWNERS } from '../state/former-owners.ts';
-import { probeFailureOf } from '../state/probes.ts';
-import { type Allocation, isEligible, type ServiceState } from '../state/services.ts';
-import { allVips, type Host } from './host.ts';
+import type { Allocation, ServiceState } from '../state/services.ts';
+import { type Vip as ServedVip, type StatesOf, statesFrom, treatment } from '../state/serving.ts';
+import type { Host } from './host.ts';
 import { type Candidate, isBetter } from './placement-order.ts';
 
 /**
- * The ranks; lower is better. A member that `forwards` is healthy. A `doubtful` member has a
- * failing service proxy or a Node that is not ready: its forwarding rules are still in the kernel,
+ * The ranks; lower is better. The forwarding rules of a `doubtful` member are still in its kernel,
  * but may be outdated. A member that `drops` is known not to deliver the VIP's traffic.
  */
 export const Rank = { forwards: 0, doubtful: 1, drops: 2 } as const;
@@ -48,10 +47,7 @@ export function ownerOf({ assignments }: ServiceState, { address }: Allocation):
   return current?.revoked === false ? current.owner : null;
 }
 
-type Vip = Pick<
-  Allocation,
-  'address' | 'pool' | 'localMembers' | 'selectedMembers' | 'nodeScores' | 'isIdle' | 'egress'
->;
+type Vip = ServedVip & Pick<Allocation, 'nodeScores'>;
 
 /**
  * The live members that are Kubernetes Nodes. An instance serves one round of decisions. The caller
@@ -60,7 +56,7 @@ type Vip = Pick<
  */
 export class Candidates {
   readonly #hosts: ReadonlyMap<NodeId, Host>;
-  readonly #findings: Pick<ServiceState, 'probes'>;
+  readonly #statesOf: StatesOf;
   readonly #loads = new Map<NodeId, number>();
   /** The members whose Node has the label that excludes it from load balancers. */
   readonly #excluded: ReadonlySet<NodeId>;
@@ -68,11 +64,11 @@ export class Candidates {
   readonly #pairs = new Map<string, { readonly follower: Vip; owner: NodeId | null }>();
 
   constructor(services: ServiceState, hosts: ReadonlyMap<NodeId, Host>) {
-    const { allocations, assignments, excludedIds, nodeIds, probes } = services;
+    const { allocations, assignments, excludedIds, nodeIds } = services;
     this.#hosts = new Map(
       [...hosts].filter(([id]) => nodeIds.length === 0 || nodeIds.includes(id)),
     );
-    this.#findings = probes ? { probes } : {};
+    this.#statesOf = statesFrom(services, hosts);
     this.#excluded = new Set(excludedIds);
     for (const { owner, revoked } of assignments.values()) if (!revoked) this.add(owner, 1);
     allocations.forEach((follower) => {
@@ -98,26 +94,23 @@ export class Candidates {
   }
 
   /**
-   * Whether the member may be given the VIP. For a pair, only a member that can hold both VIPs
-   * qualifies. The two are separated only if no such member exists.
+   * Whether the member may keep the VIP, or may take it. For a pair, only a member that can hold
+   * both VIPs qualifies. The two are separated only if no such member exists.
    */
-  canHold(id: NodeId, vip: Vip): boolean {
-    if (!this.#accepts(id, vip)) return false;
+  canHold(id: NodeId, vip: Vip, how: 'keeps' | 'takes' = 'keeps'): boolean {
+    if (!this.#accepts(id, vip, how)) return false;
     if (vip.egress === undefined) return true;
     const followed = this.#pairs.get(vip.egress.follows ?? '')?.owner;
     if (followed != null) return id === followed || !this.#accepts(followed, vip);
     const follower = this.#pairs.get(vip.address)?.follower;
     if (follower === undefined || this.#accepts(id, follower)) return true;
-    return ![...this.#hosts].some(
-      ([other, { stability }]) =>
-        stability !== 'unconfirmed' && this.#accepts(other, vip) && this.#accepts(other, follower),
+    return ![...this.#hosts.keys()].some(
+      (other) => this.#accepts(other, vip, 'takes') && this.#accepts(other, follower),
     );
   }
 
-  #accepts(id: NodeId, vip: Vip): boolean {
-    const refuses = this.#hosts.get(id)?.refuses;
-    if (refuses === undefined || !isEligible(id, vip)) return false;
-    return !(refuses.has(allVips) || refuses.has(vip.pool) || refuses.has(vip.address));
+  #accepts(id: NodeId, vip: Vip, how: 'keeps' | 'takes' = 'keeps'): boolean {
+    return treatment(this.#statesOf(id, vip), how) !== 'no';
   }
 
   /**
@@ -130,12 +123,9 @@ export class Candidates {
   }
 
   #ownRank(id: NodeId, vip: Vip): number {
-    if (probeFailureOf(this.#findings, id, vip) !== undefined) return Rank.drops;
-    const host = this.#hosts.get(id);
-    if (host === undefined || host.fault === 'proxy-not-synced' || host.unserved.has(vip.address)) {
-      return Rank.drops;
-    }
-    return host.fault === null ? Rank.forwards : Rank.doubtful;
+    const forwards = this.#hosts.has(id) ? treatment(this.#statesOf(id, vip), 'forwards') : 'no';
+    if (forwards === '-') return Rank.forwards;
+    return forwards === 'maybe' ? Rank.doubtful : Rank.drops;
   }
 
   /**
@@ -230,8 +220,8 @@ export class Candidates {
   ): NodeId | null {
     let best: NodeId | null = null;
     let leading: Candidate | null = null;
-    for (const [id, { stability }] of this.#hosts) {
-      if (stability === 'unconfirmed' || !this.canHold(id, vip)) continue;
+    for (const id of this.#hosts.keys()) {
+      if (!this.canHold(id, vip, 'takes')) continue;
       const candidate = this.candidate(id, vip, preferred);
       if ((leading !== null && !isBetter(candidate, leading)) || !accepts(id)) continue;
       best = id;
@@ -269,12 +259,12 @@ export class Candidates {
   #hasBetterRoutes(id: NodeId, vip: Vip): boolean {
     const own = this.#routeRank(id, vip);
     if (own.asHolder === 0) return false;
-    for (const [other, { stability }] of this.#hosts) {
+    for (const other of this.#hosts.keys()) {
       const theirs = this.#routeRank(other, vip);
-      if (stability === 'unconfirmed' || theirs.asSuccessor >= UNROUTED) continue;
+      if (theirs.asSuccessor >= UNROUTED) continue;
       const forwardsEnough =
         own.asHolder >= UNROUTED || this.rank(other, vip) <= this.rank(id, vip);
-      if (forwardsEnough && outranks(theirs, own) && this.canHold(other, vip)) return true;
+      if (forwardsEnough && outranks(theirs, own) && this.canHold(other, vip, 'takes')) return true;
     }
     return false;
   }
@@ -292,8 +282,8 @@ export class Candidates {
     if (rank === Rank.doubtful && this.#hosts.get(id)?.stability !== 'steady') return false;
     for (const [other, { stability }] of this.#hosts) {
       if (this.#routeRank(other, vip).asSuccessor >= UNROUTED) continue;
-      const counts = rank === Rank.drops ? stability !== 'unconfirmed' : stability === 'steady';
-      if (counts && this.rank(other, vip) < rank && this.canHold(other, vip)) return true;
+      const counts = rank === Rank.drops || stability === 'steady';
+      if (counts && this.rank(other, vip) < rank && this.canHold(other, vip, 'takes')) return true;
     }
     return false;
   }

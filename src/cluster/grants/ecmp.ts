@@ -11,32 +11,18 @@ import type { Index, NodeId } from '../../raft/types.ts';
 import { isSentTo, restartsGracefully } from '../spec/graceful-restart.ts';
 import { type Announcement, peersOf, usesEcmp } from '../spec/routing.ts';
 import { isLeaving } from '../state/kubernetes.ts';
-import { probeFailureOf } from '../state/probes.ts';
-import { type Allocation, isEligible, noServices } from '../state/services.ts';
+import { type Allocation, noServices } from '../state/services.ts';
+import { recordedStates, treatment } from '../state/serving.ts';
 import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
 
-/**
- * Returns a test of whether a member is a next hop of a VIP. The member must be a Node that is not
- * drained, and must be able to forward the VIP's traffic. A Node that is excluded from load
- * balancers qualifies only if no other Node does. Being the owner plays no part.
- */
+/** Returns a test of whether a member is a next hop of a VIP. Being the owner plays no part. */
 export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) => boolean {
-  const { spec, members, services = noServices } = state;
-  const pools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
-  const { excludedIds, nodeIds, forwarding } = services;
-  const impaired = new Map(forwarding?.impaired.map((it) => [it.id, it]));
-  const ready = members
-    .filter(({ joinsAs, draining }) => joinsAs !== 'witness' && !draining)
-    .map(({ id }) => id)
-    .filter((id) => (nodeIds.length === 0 || nodeIds.includes(id)) && !impaired.get(id)?.isAvoided);
-  const included = ready.filter((id) => !excludedIds.includes(id));
-  const forwards = (id: NodeId, vip: Allocation): boolean =>
-    isEligible(id, vip) &&
-    !impaired.get(id)?.unserved.includes(vip.address) &&
-    probeFailureOf(services, id, vip)?.kind !== 'syn';
+  const pools = new Set(state.spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
+  const statesOf = recordedStates(state);
   return (id, vip) => {
-    if (!pools.has(vip.pool) || !ready.includes(id) || !forwards(id, vip)) return false;
-    return !excludedIds.includes(id) || !included.some((other) => forwards(other, vip));
+    const ecmp = pools.has(vip.pool) ? treatment(statesOf(id, vip), 'ecmp') : 'no';
+    if (ecmp !== 'last') return ecmp === '-';
+    return !state.members.some((other) => treatment(statesOf(other.id, vip), 'ecmp') === '-');
   };
 }
 

@@ -29,7 +29,7 @@ import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
 import { faultOf, hasSeenProxy, nextForwarding } from './forwarding.ts';
 import { handoverTimes } from './handover-times.ts';
-import { allVips, type Host } from './host.ts';
+import type { Host } from './host.ts';
 import { GrantLedger } from './ledger.ts';
 import { grantLengthMs, hasShortGrants, mayShortenGrants } from './length.ts';
 import { Maintenance } from './maintenance.ts';
@@ -216,11 +216,11 @@ export class Grantor {
       ledger.noteFault(id, fault, atMs);
       const stability = ledger.stability(id, atMs);
       if (stability === null || joinsAs === 'witness') continue;
-      const refuses = new Set(draining ? [allVips] : ledger.refuses(id));
       const routeRanks = new Map(ledger.poolRanks(id).map((rank) => [rank.subject, rank]));
       hosts.set(id, {
         stability,
-        refuses,
+        refuses: new Set(ledger.refuses(id)),
+        isDrained: draining,
         fault,
         unserved: new Set(unserved),
         routeRanks,

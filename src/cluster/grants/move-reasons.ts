@@ -5,21 +5,10 @@
  */
 import type { NodeId } from '../../raft/types.ts';
 import { rankSubject } from '../route-rank.ts';
-import { probeFailureOf, probeReason } from '../state/probes.ts';
-import {
-  type Allocation,
-  type ForwardingFault,
-  isEligible,
-  noServices,
-} from '../state/services.ts';
+import { type Allocation, noServices } from '../state/services.ts';
+import { decidingState, explain, reasons, statesFrom } from '../state/serving.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
-import { allVips, type Host } from './host.ts';
-
-const faults: Readonly<Record<ForwardingFault, string>> = {
-  'proxy-not-synced': 'has a service proxy that has not synchronized',
-  'proxy-failing': 'has a service proxy that is failing',
-  'node-not-ready': 'has a Node that is not ready',
-};
+import type { Host } from './host.ts';
 
 export class MoveReasons {
   readonly #reasons = new Map<string, string>();
@@ -35,19 +24,22 @@ export class MoveReasons {
     addresses: readonly string[],
     hosts: ReadonlyMap<NodeId, Host>,
   ): void {
+    const { services = noServices } = state;
+    const statesOf = statesFrom(services, hosts);
     this.#note(state, addresses, (vip, id) => {
       const name = memberById(state, id)?.name;
       if (name === undefined) return 'its holder is no longer a member';
-      const failure = probeFailureOf(state.services ?? noServices, id, vip);
-      const host = hosts.get(id);
-      if (host === undefined) return `${name} is unreachable`;
-      const obstacle = obstacleOf(state, vip, id, host);
-      if (obstacle !== null) return `${name} ${obstacle}`;
-      if (failure !== undefined) return `${name} fails the Service probe (${probeReason(failure)})`;
+      const named = (reason: string): string =>
+        reason.replace(/^its?\b/, (word) => (word === 'it' ? name : `${name}'s`));
+      const states = statesOf(id, vip);
+      const [obstacle, fault] = [decidingState(states, 'keeps'), decidingState(states, 'forwards')];
+      if (obstacle !== 'serves') return named(reasons[obstacle]);
+      if (fault === 'fails-probe' || fault === 'ignores-arp')
+        return `${named(reasons[fault])} (${explain(fault, services, id, vip)})`;
       const follows = vip.egress?.follows;
-      if (follows !== undefined && state.services?.assignments.get(follows)?.owner !== id)
+      if (follows !== undefined && services.assignments.get(follows)?.owner !== id)
         return `it follows ${follows}, for egress`;
-      return `${name} ${weaknessOf(state, vip, host)}`;
+      return named(fault === 'serves' ? weaknessOf(state, vip, hosts.get(id)) : reasons[fault]);
     });
   }
 
@@ -90,25 +82,11 @@ export class MoveReasons {
   }
 }
 
-/** Why a live member cannot hold the VIP at all, in words that follow its name; null if it can. */
-function obstacleOf(state: ClusterState, vip: Allocation, id: NodeId, host: Host): string | null {
-  const { nodeIds } = state.services ?? noServices;
-  const { refuses } = host;
-  if (memberById(state, id)?.draining) return 'is drained';
-  if (refuses.has(allVips)) return 'is stopping, or cannot hold Service VIPs';
-  if (refuses.has(vip.pool) || refuses.has(vip.address)) return 'cannot hold it (see its status)';
-  if (vip.selectedMembers?.includes(id) === false) return "does not match the pool's nodeSelectors";
-  if (!isEligible(id, vip)) return 'has no ready endpoint';
-  return nodeIds.length > 0 && !nodeIds.includes(id) ? 'is not a Kubernetes node' : null;
-}
-
-/** Why a member loses a VIP that it could still hold, in words that follow the member's name. */
-function weaknessOf({ spec }: ClusterState, { address, pool }: Allocation, host: Host): string {
-  if (host.unserved.has(address)) return 'has a service proxy without the local endpoint';
-  if (host.fault !== null) return faults[host.fault];
-  if (host.routeRanks?.get(rankSubject(pool, address))?.asHolder) {
+/** Why a member loses a VIP that it could still hold and forward. */
+function weaknessOf({ spec }: ClusterState, { address, pool }: Allocation, host?: Host): string {
+  if (host?.routeRanks?.get(rankSubject(pool, address))?.asHolder) {
     const hasGateway = spec.pools?.some(({ name, gateway }) => name === pool && gateway);
-    return hasGateway ? "gets no answer from the pool's gateway" : 'has lost a BGP session';
+    return hasGateway ? "it gets no answer from the pool's gateway" : 'it has lost a BGP session';
   }
-  return host.isCordoned ? 'is cordoned' : 'is labeled exclude-from-external-load-balancers';
+  return `it is ${host?.isCordoned ? 'cordoned' : 'labeled exclude-from-external-load-balancers'}`;
 }

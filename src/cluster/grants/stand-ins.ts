@@ -18,9 +18,9 @@ import { bestRank, isNoWorse, rankSubject, UNROUTED } from '../route-rank.ts';
 import { isSentTo, RESTART_MS } from '../spec/graceful-restart.ts';
 import { peersOf } from '../spec/routing.ts';
 import type { PoolSpec } from '../spec/spec.ts';
-import { probeFailureOf } from '../state/probes.ts';
 import { isNodeDead } from '../state/ready-nodes.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
+import { statesFrom, treatment } from '../state/serving.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import { gracefulPoolsOf, isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
@@ -87,6 +87,7 @@ export class StandIns {
     const { services = noServices } = state;
     const { allocations, assignments, excludedIds } = services;
     const isNextHop = nextHopRule(state);
+    const statesOf = statesFrom(services, hosts);
     const live = [...hosts];
     // Whether this member would be a stand-in for the VIP, and is not needed as one.
     const isSpare = (id: NodeId, host: Host, vip: Allocation): boolean => {
@@ -97,21 +98,23 @@ export class StandIns {
           ? rankOf(it, vip).asSuccessor < UNROUTED
           : it.stability === 'steady';
       if (!pool.ecmp) {
-        const isSuccessor = (it: readonly [NodeId, Host]): boolean =>
-          announces(it[1]) && relieves(state, it, host, vip);
+        // A successor needs BGP sessions as good as the stand-in's. Otherwise placement would move
+        // the VIP straight back.
+        const isSuccessor = ([other, it]: readonly [NodeId, Host]): boolean =>
+          treatment(statesOf(other, vip), 'relieves') === '-' &&
+          announces(it) &&
+          isNoWorse(rankOf(it, vip), rankOf(host, vip));
         return excludedIds.includes(id) && live.some(isSuccessor);
       }
       if (isNextHop(id, vip)) return false;
-      const regular = live.filter(
-        ([other, it]) =>
-          accepts(it, vip) && isNextHop(other, vip) && !probeFailureOf(services, other, vip),
-      );
+      const isRegular = (other: NodeId): boolean =>
+        isNextHop(other, vip) && treatment(statesOf(other, vip), 'relieves') !== 'no';
       const owner = assignments.get(vip.address)?.owner ?? '';
       // The VIP already has a stand-in: this member, or one that has just failed. A stand-in's
       // route may be the only one, so the VIP needs a stand-in until a regular member really
       // announces it.
       if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
-        return regular.some(([, it]) => announces(it));
+        return live.some(([other, it]) => isRegular(other) && announces(it));
       // Suppose that the leader finds the member `other` dead. The router must have dropped that
       // member's route by then if the member's sessions use fast BFD. But a leader that is itself
       // cut off from the network also finds all nodes dead. In that case BFD ends the leader's
@@ -127,7 +130,7 @@ export class StandIns {
           refusingIds.includes(other) && !gracefulPoolsOf(other, state).has(pool.name);
         return !isGone && !hasEnded && keepsServing(absence, pool) && isNextHop(other, vip);
       };
-      return regular.length > 0 || this.#awaited.some(isAwaited);
+      return live.some(([other]) => isRegular(other)) || this.#awaited.some(isAwaited);
     };
     return new Map(
       live.map(([id, host]) => {
@@ -186,31 +189,9 @@ function keepsServing({ keptPools }: Absence, { name, onQuorumLoss, arp }: PoolS
   return keptPools === null ? onQuorumLoss === 'keep' : keptPools.has(name) && !arp;
 }
 
-function accepts({ stability, refuses }: Host, { pool, address }: Allocation): boolean {
-  return stability !== 'unconfirmed' && ![allVips, pool, address].some((it) => refuses.has(it));
-}
-
 function rankOf(
   { routeRanks }: Host,
   { pool, address }: Pick<Allocation, 'pool' | 'address'>,
 ): RouteRank {
   return routeRanks?.get(rankSubject(pool, address)) ?? bestRank;
-}
-
-/**
- * For a VIP that is not in ECMP mode: whether this member can take the VIP from a stand-in. The
- * member must be healthy, and have BGP sessions as good as the stand-in's. Otherwise placement
- * would move the VIP straight back.
- */
-function relieves(
-  { services = noServices }: ClusterState,
-  [id, host]: readonly [NodeId, Host],
-  standIn: Host,
-  vip: Allocation,
-): boolean {
-  if (!services.nodeIds.includes(id) || services.excludedIds.includes(id)) return false;
-  if (host.isCordoned || host.fault !== null || host.unserved.has(vip.address)) return false;
-  if (!accepts(host, vip) || !isEligible(id, vip) || probeFailureOf(services, id, vip))
-    return false;
-  return isNoWorse(rankOf(host, vip), rankOf(standIn, vip));
 }

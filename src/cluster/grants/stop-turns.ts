@@ -17,7 +17,8 @@ import { survival, type Voter } from '../membership/survival.ts';
 import type { Verdict } from '../operations.ts';
 import { recentOwners } from '../state/former-owners.ts';
 import { votes } from '../state/roles.ts';
-import { type Allocation, isEligible, noServices } from '../state/services.ts';
+import { type Allocation, noServices } from '../state/services.ts';
+import { recordedStates, treatment } from '../state/serving.ts';
 import type { ClusterState, Member } from '../state/state.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
@@ -172,13 +173,8 @@ function obstacle(
   if (hosts === null) return 'the leader is not ready';
 
   const absentIds = new Set(absent.map(({ id }) => id));
-  const { nodeIds } = services;
-  const candidates = others
-    .filter(({ id }) => isExpected(id))
-    .filter(
-      ({ id, draining, joinsAs }) =>
-        !draining && joinsAs !== 'witness' && (nodeIds.length === 0 || nodeIds.includes(id)),
-    );
+  const statesOf = recordedStates(state);
+  const candidates = others.filter(({ id }) => isExpected(id));
   for (const [address, { owner, revoked }] of services.assignments) {
     if (revoked || absentIds.has(owner)) return `${address} is moving`;
     const vip = owner === member.id ? services.allocations.get(address) : undefined;
@@ -187,7 +183,7 @@ function obstacle(
     // still have connections to it. If the VIP went to a third host, the packets of those
     // connections would have to pass through the member that is about to stop.
     const formerIds = recentOwners(services, address, nowWallMs);
-    const eligible = candidates.filter(({ id }) => isEligible(id, vip));
+    const eligible = candidates.filter(({ id }) => treatment(statesOf(id, vip), 'takes') === '-');
     const [latest] = formerIds.flatMap((former) => eligible.filter(({ id }) => id === former));
     const successors = latest === undefined ? eligible : [latest];
     const [first] = successors;

@@ -4,8 +4,9 @@
  * host's agent is stopped. See rule K8 in docs/design/without-quorum.md. Pure.
  */
 import type { Millis, NodeId } from '../../raft/types.ts';
-import { type Allocation, isEligible, noServices } from './services.ts';
-import type { ClusterState } from './state.ts';
+import type { Allocation } from './services.ts';
+import { recordedStates, treatment } from './serving.ts';
+import type { ClusterState, Member } from './state.ts';
 
 /**
  * How long a sole VIP stays up after its agent has stopped. This is long enough for an upgrade that
@@ -18,7 +19,6 @@ export const SOLE_MS: Millis = 600_000;
  * sole. A member that is down still counts as able to hold it.
  */
 export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | null {
-  const { nodeIds } = state.services ?? noServices;
   // Routed pools are left out, because their routes end with the agent. Shared pools are left out,
   // because another cluster can take over their addresses.
   const pools = new Set(
@@ -26,13 +26,11 @@ export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | 
       ?.filter((it) => it.onQuorumLoss === 'keep' && (it.announce ?? it.shared) === undefined)
       .map(({ name }) => name),
   );
-  const ids = state.members
-    .filter(({ joinsAs, draining }) => joinsAs !== 'witness' && !draining)
-    .map(({ id }) => id)
-    .filter((id) => nodeIds.length === 0 || nodeIds.includes(id));
+  const statesOf = recordedStates(state);
   return (vip) => {
-    const first = pools.has(vip.pool) ? ids.find((id) => isEligible(id, vip)) : undefined;
+    const mayHold = ({ id }: Member): boolean => treatment(statesOf(id, vip), 'keeps') === '-';
+    const first = pools.has(vip.pool) ? state.members.find(mayHold) : undefined;
     if (first === undefined) return null;
-    return ids.some((id) => id !== first && isEligible(id, vip)) ? null : first;
+    return state.members.some((it) => it !== first && mayHold(it)) ? null : first.id;
   };
 }

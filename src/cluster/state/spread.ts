@@ -1,14 +1,14 @@
 /**
  * The holder of a *spread* Service VIP distributes new connections over the nodes that have
- * endpoints. This file decides which of those nodes get any. Pure. Added in version 9 of the state
- * format.
+ * endpoints. This file decides which of those nodes get any. Pure.
  */
 import type { NodeId } from '../../raft/types.ts';
-import { nodeStateOf } from './kubernetes.ts';
 import { pathBetween } from './link-test.ts';
-import { probeFailureOf, probeReason } from './probes.ts';
 import { type Allocation, noServices } from './services.ts';
-import { type ClusterState, memberById } from './state.ts';
+import { decidingState, explain, lastIn, reasons, recordedStates, treatment } from './serving.ts';
+import type { ClusterState } from './state.ts';
+
+const lastResorts = lastIn('spread');
 
 export interface SpreadNode {
   readonly id: NodeId;
@@ -34,29 +34,27 @@ export function spreadNodes(
   isSilent: (id: NodeId) => boolean,
   holder?: NodeId,
 ): readonly SpreadNode[] {
-  const nodes = (vip.spread?.nodes ?? []).map((node): SpreadNode => {
-    if (vip.selectedMembers?.includes(node.id) === false) {
-      return { ...node, reason: "it does not match the pool's nodeSelectors", isFault: false };
-    }
-    const reason = isSilent(node.id)
-      ? "it does not answer on the pool's link"
-      : faultOf(state, vip, node.id);
-    const path = pathBetween(state.paths, vip, holder ?? node.id, node.id);
-    if (reason !== '' || path.carriesNew) return { ...node, reason, isFault: reason !== '' };
-    // This is no fault of the node, and `status` reports a fault of the network separately.
-    const result = path.fault === null ? 'has not passed the link self-test yet' : 'is blocked';
-    return { ...node, reason: `the path from the holder ${result}`, isFault: false };
+  const { services = noServices } = state;
+  const statesOf = recordedStates(state);
+  const nodes = (vip.spread?.nodes ?? []).map(({ id, endpoints }) => {
+    const path = pathBetween(state.paths, vip, holder ?? id, id);
+    const states = statesOf(id, vip, { isSilent: isSilent(id), path });
+    const why = decidingState(states, 'spread');
+    const reason = treatment(states, 'spread') === 'no' ? explain(why, services, id, vip) : '';
+    const isFault = why === 'silent' || why === 'avoided' || treatment([why], 'forwards') === 'no';
+    // A Node that is about to be removed is both cordoned and excluded, although it has no label.
+    const isSpared =
+      states.includes('cordoned') && !states.includes('excluded') && pinsClients(vip);
+    const counted = isSpared ? states.filter((it) => it !== 'cordoned') : states;
+    return { id, endpoints, reason, isFault, states: counted };
   });
-  const undrained = avoid(nodes, 'it is drained', (id) => memberById(state, id)?.draining);
-  const isExcluded = (id: NodeId): boolean => state.services?.excludedIds.includes(id) === true;
-  // A Node that is about to be removed is both cordoned and excluded, although it has no label.
-  const uncordoned = avoid(
-    undrained,
-    'its Node is cordoned',
-    (id) =>
-      nodeStateOf(state.kubernetes, id) === 'cordoned' && (!pinsClients(vip) || isExcluded(id)),
-  );
-  return avoid(uncordoned, 'its Node is labeled exclude-from-external-load-balancers', isExcluded);
+  // The nodes that come last are left out state by state, as long as another node remains.
+  for (const last of lastResorts) {
+    const usable = nodes.filter(({ reason }) => reason === '');
+    const matching = usable.filter(({ states }) => states.includes(last));
+    if (matching.length < usable.length) for (const node of matching) node.reason = reasons[last];
+  }
+  return nodes.map(({ id, endpoints, reason, isFault }) => ({ id, endpoints, reason, isFault }));
 }
 
 /**
@@ -66,23 +64,4 @@ export function spreadNodes(
 function pinsClients({ spread, services }: Allocation): boolean {
   const ports = services.flatMap((it) => it.ports);
   return spread?.hasAffinity === true || ports.some(({ protocol }) => protocol !== 'tcp');
-}
-
-function faultOf({ services = noServices }: ClusterState, vip: Allocation, id: NodeId): string {
-  const failure = probeFailureOf(services, id, vip);
-  if (failure?.kind === 'syn') return probeReason(failure);
-  const impaired = services.forwarding?.impaired.find((it) => it.id === id);
-  if (impaired?.unserved.includes(vip.address)) return 'its kube-proxy has no local endpoint';
-  const isUnfit = impaired?.isAvoided || impaired?.fault === 'proxy-not-synced';
-  return isUnfit ? 'its kube-proxy or its Node is not ready' : '';
-}
-
-/** Leaves the matching nodes out, unless no other would remain. */
-function avoid(
-  nodes: readonly SpreadNode[],
-  reason: string,
-  matches: (id: NodeId) => boolean | undefined,
-): readonly SpreadNode[] {
-  if (nodes.every((it) => it.reason !== '' || matches(it.id))) return nodes;
-  return nodes.map((it) => (it.reason === '' && matches(it.id) ? { ...it, reason } : it));
 }

@@ -3,21 +3,26 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { ecmpVipsOf, nextHopRule, poolsKeptInRestart } from '../grants/ecmp.ts';
+import { nextHopRule, poolsKeptInRestart } from '../grants/ecmp.ts';
 import { hasSeenProxy } from '../grants/forwarding.ts';
 import { RESTART_MS } from '../spec/graceful-restart.ts';
 import type { PoolSpec, Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';
-import { probeFailureOf, probeReason } from '../state/probes.ts';
 import { isNodeDead } from '../state/ready-nodes.ts';
 import {
   type Allocation,
-  type ForwardingFault,
   type ImpairedMember,
   isEligible,
   noServices,
   selectionProblem,
 } from '../state/services.ts';
+import {
+  explain,
+  reasons,
+  recordedStates,
+  type ServingState,
+  treatment,
+} from '../state/serving.ts';
 import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
 import type { ClusterState } from '../state/state.ts';
 import { controlPlanePool } from '../state/vip-services.ts';
@@ -35,28 +40,24 @@ export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 're
   readonly risk?: { readonly cause: string; readonly remedy?: string };
 }
 
-const faultReasons: Readonly<Record<ForwardingFault, string>> = {
-  'proxy-not-synced': 'its kube-proxy is not running or has not synchronized',
-  'proxy-failing': 'its kube-proxy has stopped or is unhealthy',
-  'node-not-ready': 'its Node is not ready',
-};
-
 export function impairmentReason({ fault }: ImpairedMember, unserved: readonly string[]): string {
-  if (fault !== null) return faultReasons[fault];
-  return `its kube-proxy has no local endpoint for ${abridged(unserved)}`;
+  return fault !== null ? reasons[fault] : `${reasons.unserved} for ${abridged(unserved)}`;
 }
 
 /**
  * Whether the member's missing service proxy is explained by the fact that no member runs on a
  * Kubernetes Node. `status` then reports that fact, and not the missing proxy.
  */
-export function isNoNode({ services }: ClusterState, { fault }: ImpairedMember): boolean {
+export function isNoNode(
+  { services }: ClusterState,
+  { fault }: { fault: ServingState | null },
+): boolean {
   return services?.findings?.noMemberIsNode === true && fault === 'proxy-not-synced';
 }
 
 /** Whether the member's forwarding rules are still in its kernel. */
 export function hasRules({ fault }: ImpairedMember): boolean {
-  return fault === 'proxy-failing' || fault === 'node-not-ready';
+  return fault !== null && treatment([fault], 'forwards') === 'maybe';
 }
 
 const unheld = (reason: string): Holding => ({ state: 'no-holder', holder: null, reason });
@@ -276,9 +277,8 @@ function forwardingOf(
   const ecmpPools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
   const unrouted = new Set(services.forwarding?.unrouted);
   const silent = new Set(services.probes?.silent);
-  const impaired = (services.forwarding?.impaired ?? [])
-    .filter(({ id }) => names.has(id))
-    .map((it) => ({ ...it, ecmp: new Set(ecmpVipsOf(it.id, state)) }));
+  const impaired = services.forwarding?.impaired ?? [];
+  const [statesOf, isNextHop] = [recordedStates(state), nextHopRule(state)];
   // The controller reports that no member is a Node if no Node has a member's name or address. That
   // report is disregarded once a service proxy has answered on some member, because that shows the
   // member to be a Node after all.
@@ -290,25 +290,30 @@ function forwardingOf(
       return { state: 'not-forwarded', holder, reason: `${names.get(id)} holds it, but ${fault}` };
     };
     if (unrouted.has(address)) return dropped(owner, 'no BGP session announces it');
-    const suspects = impaired.filter(({ id, ecmp }) => id === owner || ecmp.has(vip));
-    const culprit = suspects.find(
-      (it) =>
-        it.unserved.includes(address) ||
-        (it.fault !== null && (!hasRules(it) || silent.has(address))),
+    // In ECMP mode, the other next hops get clients too, for which they need not answer ARP.
+    const hops = impaired.filter(({ id }) => id !== owner && isNextHop(id, vip));
+    const faults = [owner, ...hops.map(({ id }) => id)].flatMap((id) =>
+      statesOf(id, vip)
+        .filter((it) => id === owner || it !== 'ignores-arp')
+        .map((fault) => ({ id, fault, forwards: treatment([fault], 'forwards') })),
+    );
+    const culprit = faults.find(
+      ({ forwards }) => forwards === 'no' || (forwards === 'maybe' && silent.has(address)),
     );
     const noNode = (id: NodeId): Holding =>
-      dropped(id, `it is not a Kubernetes node; ${speakerRemedy(local, 'the nodes')}`);
-    if (culprit !== undefined && isNoNode(state, culprit)) return noNode(culprit.id);
-    if (culprit !== undefined) return dropped(culprit.id, impairmentReason(culprit, [address]));
-    const failure = probeFailureOf(services, owner, vip);
-    if (failure !== undefined) return dropped(owner, probeReason(failure));
+      dropped(id, `${reasons['not-a-node']}; ${speakerRemedy(local, 'the nodes')}`);
+    if (culprit !== undefined) {
+      const { id, fault } = culprit;
+      return isNoNode(state, culprit) ? noNode(id) : dropped(id, explain(fault, services, id, vip));
+    }
     // If a VIP answers no probe and no member is known to be a Node, the likely cause is that its
     // holder is not a Node. That conclusion is not drawn once Nodes are known, because a
     // NetworkPolicy could then explain the silence.
     if (hasNoNode || (services.nodeIds.length === 0 && silent.has(address))) return noNode(owner);
-    const doubtful = suspects.find((it) => hasRules(it) && !it.isRecent);
+    const isRecent = (id: NodeId): boolean => impaired.some((it) => it.id === id && it.isRecent);
+    const doubtful = faults.find(({ id, forwards }) => forwards === 'maybe' && !isRecent(id));
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };
-    const why = impairmentReason(doubtful, []);
+    const why = reasons[doubtful.fault];
     const cause = `the forwarding rules of ${names.get(doubtful.id)} may be outdated: ${why}`;
     return { state: 'held', holder, reason: cause, risk: { cause } };
   };

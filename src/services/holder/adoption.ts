@@ -14,8 +14,8 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { parseIp } from '../../base/ip.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
-import { probeFailureOf } from '../../cluster/state/probes.ts';
-import { type Allocation, isEligible, noServices } from '../../cluster/state/services.ts';
+import type { Allocation } from '../../cluster/state/services.ts';
+import { recordedStates, STRICTNESS, treatment } from '../../cluster/state/serving.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Claim, ClaimSource, Link } from '../../vip/ports.ts';
@@ -125,24 +125,17 @@ type Watched = Candidate & { readonly watch: Watch };
  * 1. The member that the VIP is assigned to, whose agent may just have restarted.
  * 2. The other Nodes, beginning with those that the pool prefers. The starting point depends on the
  * address, so that the VIPs of a dead host go to different members.
- * 3. The Nodes that are excluded from load balancers.
- * 4. The Nodes that have failed the Service probe, in which other members act as clients.
+ * 3. The Nodes that adopt `late` or `last` because of their state, such as a failed Service probe.
  */
 export function adoptionOrder(state: ClusterState, vip: Allocation): readonly NodeId[] {
-  const { assignments, excludedIds, nodeIds } = state.services ?? noServices;
-  const ids = state.members
-    .filter(({ joinsAs, draining }) => joinsAs !== 'witness' && !draining)
-    .map(({ id }) => id)
-    .filter((id) => nodeIds.length === 0 || nodeIds.includes(id))
-    .filter((id) => isEligible(id, vip))
-    .sort();
+  const statesOf = recordedStates(state);
+  const adopts = new Map(
+    state.members.map(({ id }) => [id, treatment(statesOf(id, vip), 'adopts')]),
+  );
+  const ids = [...adopts.keys()].filter((id) => adopts.get(id) !== 'no').sort();
   const start = (parseIp(vip.address)?.at(-1) ?? 0) % Math.max(1, ids.length);
-  const owner = assignments.get(vip.address)?.owner;
-  const tier = (id: NodeId): number => {
-    if (id === owner) return 0;
-    if (probeFailureOf(state.services ?? noServices, id, vip) !== undefined) return 3;
-    return excludedIds.includes(id) ? 2 : 1;
-  };
+  const owner = state.services?.assignments.get(vip.address)?.owner;
+  const tier = (id: NodeId): number => (id === owner ? -1 : STRICTNESS[adopts.get(id) ?? 'no']);
   const score = (id: NodeId): number => vip.nodeScores?.find((it) => it.id === id)?.score ?? 0;
   return [...ids.slice(start), ...ids.slice(0, start)].sort(
     (a, b) => tier(a) - tier(b) || score(b) - score(a),

@@ -5,21 +5,14 @@ import { abridged, printable } from '../../base/words.ts';
 import { placementReason } from '../../cluster/grants/placement.ts';
 import type { ServiceDescription } from '../../cluster/service-probes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
+import { treatment } from '../../cluster/state/serving.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { allocationAt, controlPlanePool } from '../../cluster/state/vip-services.ts';
 import type { ServicesStatus, ServiceVipStatus } from '../../cluster/status/document.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Evidence, VipEvidence } from './check.ts';
 import { fromAll, type RunProbes } from './comparison.ts';
-import {
-  chooseProbers,
-  isCandidate,
-  isProbed,
-  probeOf,
-  type Snapshot,
-  tcpPortsOf,
-  usesArp,
-} from './groups.ts';
+import { chooseProbers, isProbed, probeOf, type Snapshot, tcpPortsOf, usesArp } from './groups.ts';
 
 const MAX_PORTS = 4;
 const MAX_OTHER_MEMBERS = 3;
@@ -121,7 +114,7 @@ async function examine(
   };
   if (holder === null) return { ...known, results: [], host: null };
   const others = [...snapshot.hosts.keys()].filter(
-    (id) => id !== holder && isCandidate(snapshot, id, vip),
+    (id) => id !== holder && treatment(snapshot.statesOf(id, vip), 'takes') === '-',
   );
   const targets = [holder, ...others.slice(0, pool && isProbed(pool) ? MAX_OTHER_MEMBERS : 0)];
   const probes = tcpPortsOf(vip)

@@ -1,11 +1,12 @@
 /** Divides the Service VIPs into the groups that are probed together. Pure. */
-import { allVips, type Host } from '../../cluster/grants/host.ts';
+import type { Host } from '../../cluster/grants/host.ts';
 import { rankSubject } from '../../cluster/route-rank.ts';
 import type { Probe } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
 import type { ProbeGroup } from '../../cluster/state/probes.ts';
-import { type Allocation, isEligible, noServices } from '../../cluster/state/services.ts';
+import { type Allocation, noServices } from '../../cluster/state/services.ts';
+import { type StatesOf, treatment } from '../../cluster/state/serving.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Index, NodeId } from '../../raft/types.ts';
 
@@ -15,6 +16,8 @@ export interface Snapshot {
   readonly selfId: NodeId;
   /** The live members. */
   readonly hosts: ReadonlyMap<NodeId, Host>;
+  /** The members' states, according to `hosts`. */
+  readonly statesOf: StatesOf;
   /** Whether the member's host does not answer on the link of this spread VIP. */
   readonly isSilent: (address: string, id: NodeId) => boolean;
 }
@@ -84,39 +87,22 @@ export function probeOf(
   return { kind, address, port, target };
 }
 
-/** Whether the leader could assign the VIP to this member now. */
-export function isCandidate({ state, hosts }: Snapshot, id: NodeId, vip: Allocation): boolean {
-  const { nodeIds } = state.services ?? noServices;
-  const host = hosts.get(id);
-  if (host === undefined || host.stability === 'unconfirmed' || !isEligible(id, vip)) return false;
-  if (nodeIds.length > 0 && !nodeIds.includes(id)) return false;
-  return !(
-    host.refuses.has(allVips) ||
-    host.refuses.has(vip.pool) ||
-    host.refuses.has(vip.address)
-  );
-}
-
-/**
- * Whether the VIP's holder may spread connections to this member. That needs no agent on the
- * member's host. A host that does not answer on the link is left out already, and so is a host to
- * which the link self-test has found no path from the holder. Only the latter shows that a host is
- * not attached to the link, if the leader is not attached to it either.
- */
-function isSpreadTo({ state, isSilent }: Snapshot, id: NodeId, vip: Allocation): boolean {
-  if (!vip.spread?.nodes.some((it) => it.id === id) || !isEligible(id, vip)) return false;
-  const holder = state.services?.assignments.get(vip.address)?.owner ?? id;
-  return pathBetween(state.paths, vip, holder, id).carriesNew && !isSilent(vip.address, id);
-}
-
 /**
  * Whether clients of the VIP could be sent through this member, so that it is worth probing.
  *
- * A member without an agent is thus probed only for spread VIPs. Its silence for another VIP would
- * mean nothing, because a killed agent leaves a fence on the VIPs that it held.
+ * A member without an agent is probed only if the holder may spread connections to it. Its silence
+ * for another VIP would mean nothing, because a killed agent leaves a fence on the VIPs that it
+ * held. The holder leaves out a host that does not answer on the link, or to which the link
+ * self-test has found no path. Only the latter shows that a host is not attached to the link, if
+ * the leader is not attached to it either.
  */
 export function isTarget(snapshot: Snapshot, id: NodeId, vip: Allocation): boolean {
-  return isCandidate(snapshot, id, vip) || isSpreadTo(snapshot, id, vip);
+  const { state, statesOf, isSilent } = snapshot;
+  const probed = treatment(statesOf(id, vip), 'probed');
+  if (probed !== 'spread') return probed === '-';
+  if (!vip.spread?.nodes.some((it) => it.id === id)) return false;
+  const holder = state.services?.assignments.get(vip.address)?.owner ?? id;
+  return pathBetween(state.paths, vip, holder, id).carriesNew && !isSilent(vip.address, id);
 }
 
 /** The live members, and the other members that have a pod behind one of these spread VIPs. */

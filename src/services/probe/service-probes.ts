@@ -22,6 +22,8 @@ import {
   type ServiceProbeOperations,
 } from '../../cluster/service-probes.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
+import { noServices } from '../../cluster/state/services.ts';
+import { statesFrom } from '../../cluster/state/serving.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
 import { Answerers } from './answerers.ts';
@@ -212,7 +214,9 @@ export class ServiceProbes implements ServiceProbeOperations {
     const { node, grantor, isSilent } = this.#deps;
     const view = node.view();
     const hosts = grantor.hosts(view);
-    return hosts && { state: view.state, selfId: view.selfId, hosts, isSilent };
+    if (hosts === null) return null;
+    const statesOf = statesFrom(view.state.services ?? noServices, hosts);
+    return { state: view.state, selfId: view.selfId, hosts, statesOf, isSilent };
   }
 
   readonly #run: RunProbes = async (prober, probes) => {

@@ -10,12 +10,12 @@ import { serviceChanges } from '../../../src/events/agent/services.ts';
 const address = '10.1.0.1';
 const host: Host = { stability: 'steady', refuses: new Set(), fault: null, unserved: new Set() };
 
-function heldBy(owner: string, facts: Partial<Allocation> = {}, draining = false): ClusterState {
+function heldBy(owner: string, facts: Partial<Allocation> = {}): ClusterState {
   const vip = { address, pool: 'main', services: [], sharingKey: '', localMembers: null, ...facts };
   const assignments = new Map([[address, { owner, revoked: false, index: 1 }]]);
   return {
     ...emptyState,
-    members: ['a', 'b'].map((id) => ({ id, name: id, draining }) as Member),
+    members: ['a', 'b'].map((id) => ({ id, name: id }) as Member),
     services: { ...noServices, allocations: new Map([[address, vip]]), assignments },
   };
 }
@@ -24,12 +24,12 @@ test('a necessary move names what is wrong with the holder', () => {
   const cases: readonly (readonly [ClusterState, Partial<Host> | null, RegExp])[] = [
     [heldBy('a'), null, /^a is unreachable/],
     [heldBy('c'), null, /no longer a member/],
-    [heldBy('a', {}, true), { refuses: new Set([allVips]) }, /^a is drained/],
+    [heldBy('a'), { isDrained: true }, /^a is drained/],
     [heldBy('a'), { refuses: new Set([allVips]) }, /^a is stopping/],
     [heldBy('a'), { refuses: new Set(['main']) }, /^a cannot hold it/],
     [heldBy('a', { localMembers: ['b'] }), {}, /^a has no ready endpoint/],
     [heldBy('a', { selectedMembers: ['b'] }), {}, /nodeSelectors/],
-    [heldBy('a'), { fault: 'node-not-ready' }, /Node that is not ready/],
+    [heldBy('a'), { fault: 'node-not-ready' }, /^a's Node is not ready/],
     [heldBy('a'), { isCordoned: true }, /^a is cordoned/],
   ];
   for (const [state, facts, expected] of cases) {

@@ -20,6 +20,7 @@ import {
   withPlacement,
 } from '../../../src/cluster/state/services.ts';
 import { servicesToProto } from '../../../src/cluster/state/services-codec.ts';
+import { statesFrom } from '../../../src/cluster/state/serving.ts';
 import { spreadNodes } from '../../../src/cluster/state/spread.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import { ARP_PENALTY_MS } from '../../../src/services/probe/failures.ts';
@@ -88,6 +89,7 @@ class Model {
         state: this.state,
         selfId,
         hosts: this.#hosts,
+        statesOf: statesFrom(this.state.services ?? noServices, this.#hosts),
         isSilent: (_, id) => this.silentIds.has(id),
       }),
       shouldAnswer: async () => !this.hasSourceRanges,

@@ -7,7 +7,7 @@ import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { noServices, type SetAllocations } from '../../../src/cluster/state/services.ts';
 import { spreadNodes } from '../../../src/cluster/state/spread.ts';
-import { emptyState } from '../../../src/cluster/state/state.ts';
+import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
@@ -17,6 +17,7 @@ import { Segment, type SegmentHost } from './segment.ts';
 
 const pool = { name: 'p', addresses: ['10.0.0.200/30'], namespaces: [], autoAssign: true };
 const ids = ['a', 'b'];
+const members = ids.map((id) => ({ id }) as Member);
 
 /** The command for an annotated Service with two endpoints on `a` and one on `b`. */
 function allocate(policy: string, more: Partial<ControllerConfig> = {}): SetAllocations {
@@ -68,7 +69,7 @@ test('a Local Service is spread by its endpoints, but not with mixed versions or
 
 test('a labeled node is left out only while another remains', () => {
   const vip = defined(allocate('Local').put[0], 'a VIP');
-  const state = { ...emptyState, services: { ...noServices, excludedIds: ['a'] } };
+  const state = { ...emptyState, members, services: { ...noServices, excludedIds: ['a'] } };
   const used = (silent: string): string[] =>
     spreadNodes(state, vip, (id) => id === silent).flatMap((it) => (it.reason ? [] : it.id));
   assert.deepEqual([used(''), used('b')], [['b'], ['a']]);
@@ -77,7 +78,7 @@ test('a labeled node is left out only while another remains', () => {
 test('a cordoned node is left out while another remains, unless that would move a client', () => {
   const vip = defined(allocate('Local').put[0], 'a VIP');
   const kubernetes = { memberNodes: [{ id: 'a', node: 'a', state: 'cordoned' }] };
-  const state = { ...emptyState, kubernetes } as unknown as typeof emptyState;
+  const state = { ...emptyState, members, kubernetes } as unknown as typeof emptyState;
   const used = (of: typeof vip, silent = ''): string =>
     `${spreadNodes(state, of, (id) => id === silent).flatMap((it) => (it.reason ? [] : it.id))}`;
   const udp = { ...vip, services: [{ key: '', uid: '', ports: [{ protocol: 'udp', port: 53 }] }] };
