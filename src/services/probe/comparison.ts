@@ -1,36 +1,39 @@
 /**
- * Decides whether a member is to blame for unanswered probes. Silence alone proves nothing: the
- * Service may admit only certain clients, its pods may be broken, or the prober may be cut off.
+ * Decides whether a member is to blame for unanswered probes. Pure. Silence alone proves nothing:
+ * the Service may admit only certain clients, its pods may be broken, or the prober may be cut off.
+ * So in every rule of this file, silence counts only while a control probe is answered.
  *
- * So the same prober sends the same SYN to several members. Say n1 and n3 get no reply through n2,
- * but n1 gets one through n4. Then n2 is a suspect, and n4 is its reference. n2 is blamed only if
- * it stays silent for twelve more SYNs from each prober, while n4 answers all of n1's.
+ * The same prober sends the same SYN to several members. Say n1 and n3 get no reply through n2, but
+ * n1 gets one through n4. Then n2 is a suspect, and n4 is its reference. n2 is blamed only if it
+ * stays silent in the further rounds of the trial (trials.ts), while n4 answers all of n1's.
  */
 import type { Probe, ProbeOutcome } from '../../cluster/service-probes.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { type ProbedVip, probeOf } from './groups.ts';
-
-/**
- * These numbers keep a healthy node from being blamed by chance, when broken pods make each SYN
- * fail at random. Each of two probers sends 13 SYNs through the suspected node: the first one, and
- * 3 confirmations of 4 each. The chance that a healthy node loses all 26, while another node
- * answers all 13 from one prober, is below 2e-11, whatever the share of broken pods.
- */
-const CONFIRMATIONS = 3;
-const SYNS_PER_CONFIRMATION = 4;
-const ARP_ATTEMPTS = 5;
 
 export interface Result extends Probe {
   readonly prober: NodeId;
   readonly outcome: ProbeOutcome;
 }
 
-/** Runs probes on a member. Never rejects. */
-export type RunProbes = (prober: NodeId, probes: readonly Probe[]) => Promise<readonly Result[]>;
+/** The SYN probes for one VIP that have been run so far. */
+export interface Trial {
+  /** The first round probes all members. The others probe the suspects and their references. */
+  readonly rounds: readonly (readonly Result[])[];
+  readonly proberCount: number;
+  /**
+   * Whether there are only two members, which probe each other. The two results that are compared
+   * then come from different probers. So set this only if the Service's answer cannot depend on the
+   * client's address.
+   */
+  readonly isPair: boolean;
+  /** The members whose failure for this VIP is known already, and needs no trial. */
+  readonly knownIds: readonly NodeId[];
+}
 
-export interface Probers {
-  readonly ids: readonly NodeId[];
-  readonly run: RunProbes;
+/** A member that does not answer a probe, although another member answers the same probe. */
+export interface Suspect {
+  readonly id: NodeId;
+  readonly reference: Result;
 }
 
 /**
@@ -39,17 +42,6 @@ export interface Probers {
  */
 export function passes({ outcome }: Result): boolean {
   return outcome === 'answered' || outcome === 'refused';
-}
-
-/** Has every prober run each probe, except that a member never probes itself. */
-export async function fromAll({ ids, run }: Probers, probes: readonly Probe[]): Promise<Result[]> {
-  const batches = ids.map((id) =>
-    run(
-      id,
-      probes.filter(({ target }) => target !== id),
-    ),
-  );
-  return (await Promise.all(batches)).flat();
 }
 
 /** Whether at least `witnesses` probers got no answer, and no prober got one. */
@@ -61,81 +53,52 @@ function isSilent(results: readonly Result[], witnesses = 2): boolean {
   );
 }
 
-/** A member that does not answer a probe, although another member answers the same probe. */
-export interface Suspect {
-  readonly failed: Result;
-  readonly reference: Result;
+/** The members that have answered in no round of the trial, while their reference always has. */
+export function suspectsIn({ rounds, proberCount, isPair, knownIds }: Trial): Suspect[] {
+  const [first = new Map<NodeId, Result[]>(), ...later] = rounds.map((results) =>
+    Map.groupBy(results, ({ target }) => target),
+  );
+  const passed = rounds[0]?.filter(passes) ?? [];
+  return [...first].flatMap(([id, own]) => {
+    if (knownIds.includes(id) || !isSilent(own, isPair ? 1 : 2)) return [];
+    const [reference] = own
+      .filter(({ outcome }) => outcome === 'silent')
+      .flatMap(({ prober }) => passed.filter((it) => isPair || it.prober === prober));
+    if (reference === undefined) return [];
+    const isConfirmed = later.every(
+      (round) =>
+        isSilent(round.get(id) ?? [], Math.min(2, proberCount - 1)) &&
+        round.get(reference.target)?.every((it) => it.prober !== reference.prober || passes(it)),
+    );
+    return isConfirmed ? [{ id, reference }] : [];
+  });
 }
 
 /**
- * Finds the members that did not answer a probe which another member answered.
+ * The results that count for `relayed` SYNs of a spread VIP, once its holder has sent them again.
  *
- * @param results the results of SYN probes for one VIP
- * @param isPair whether there are only two members, which probe each other. The two results that
- *   are compared then come from different probers. So set this only if the Service's answer cannot
- *   depend on the client's address.
+ * Suppose that n4 has lost kube-proxy's rules. It routes the SYN on to the holder, which answers.
+ * For other VIPs that proves nothing, because some service proxies do let the node with the pod
+ * reply in place of the node that got the SYN. But each node of a spread VIP has a pod of its
+ * own, and must answer itself. The prober sees the same, however, if n4 does answer, and its
+ * route to the prober leads through the holder. Only then is the holder's own SYN answered.
+ *
+ * The holder's SYN may also get no answer because source ranges or a NetworkPolicy exclude the
+ * holder. So the holder tries other nodes too, and its results count only if any node answers.
+ *
+ * @param repeat the holder's results: one for each of `relayed`, and then those of the other nodes
  */
-export function suspectsIn(results: readonly Result[], isPair: boolean): Suspect[] {
-  const passed = results.filter(passes);
-  return [...Map.groupBy(results, ({ target }) => target).values()]
-    .filter((own) => isSilent(own, isPair ? 1 : 2))
-    .flatMap((own) =>
-      own
-        .flatMap((failed) => {
-          const reference = passed.find(({ prober }) => isPair || prober === failed.prober);
-          return failed.outcome === 'silent' && reference ? [{ failed, reference }] : [];
-        })
-        .slice(0, 1),
-    );
+export function afterRepeat(relayed: readonly Result[], repeat: readonly Result[]): Result[] {
+  if (!repeat.some(passes)) return [...relayed];
+  return relayed.map((result, at) => ({ ...result, outcome: repeat[at]?.outcome ?? 'unknown' }));
 }
 
 /**
- * Repeats the probes to rule out chance. A suspect is returned only if it answers none of them,
- * while its reference member answers all.
+ * Whether one round shows that a holder ignores ARP or NDP requests. Silence counts only while the
+ * holder confirms that it holds the VIP, which rules out a move. Some other probe from the probers
+ * must also be answered, which rules out that they are cut off.
  */
-export async function confirm(
-  probers: Probers,
-  vip: ProbedVip,
-  suspects: readonly Suspect[],
-): Promise<NodeId[]> {
-  let left = suspects;
-  for (let round = 0; round < CONFIRMATIONS && left.length > 0; round++) {
-    const targets = new Set(
-      left.flatMap(({ failed, reference }) => [failed.target, reference.target]),
-    );
-    const probes = [...targets].flatMap((id) =>
-      Array.from({ length: SYNS_PER_CONFIRMATION }, () => probeOf('syn', vip, id)),
-    );
-    const results = Map.groupBy(await fromAll(probers, probes), ({ target }) => target);
-    left = left.filter(
-      ({ failed, reference }) =>
-        isSilent(results.get(failed.target) ?? [], Math.min(2, probers.ids.length - 1)) &&
-        results.get(reference.target)?.every((it) => it.prober !== reference.prober || passes(it)),
-    );
-  }
-  return left.map(({ failed }) => failed.target);
-}
-
-/**
- * Whether the holder keeps ignoring ARP or NDP requests from probers on the VIP's link. Silence
- * counts only while the holder confirms that it holds the VIP, which rules out a move. Some other
- * probe from the probers must also be answered, which rules out that they are cut off.
- */
-export async function ignoresArp(
-  probers: Probers,
-  vip: ProbedVip,
-  holder: NodeId,
-): Promise<boolean> {
-  const controls = [...new Set([holder, ...probers.ids])]
-    .filter((id) => vip.selectedMembers?.includes(id) !== false)
-    .flatMap((id) => [probeOf('neighbor', vip, id), probeOf('syn', vip, id)]);
-  for (let attempt = 0; attempt < ARP_ATTEMPTS; attempt++) {
-    const [held, results] = await Promise.all([
-      probers.run(holder, [probeOf('held', vip, holder)]),
-      fromAll(probers, [probeOf('arp', vip, holder), ...controls]),
-    ]);
-    if (!held.some(passes) || !results.some(passes)) return false;
-    if (!isSilent(results.filter(({ kind }) => kind === 'arp'))) return false;
-  }
-  return true;
+export function showsIgnoredArp(held: readonly Result[], results: readonly Result[]): boolean {
+  const requests = results.filter(({ kind }) => kind === 'arp');
+  return held.some(passes) && results.some(passes) && isSilent(requests);
 }

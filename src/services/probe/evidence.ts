@@ -11,8 +11,8 @@ import { allocationAt, controlPlanePool } from '../../cluster/state/vip-services
 import type { ServicesStatus, ServiceVipStatus } from '../../cluster/status/document.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Evidence, VipEvidence } from './check.ts';
-import { fromAll, type RunProbes } from './comparison.ts';
 import { chooseProbers, isProbed, probeOf, type Snapshot, tcpPortsOf, usesArp } from './groups.ts';
+import { fromAll, type RunProbes } from './trials.ts';
 
 const MAX_PORTS = 4;
 const MAX_OTHER_MEMBERS = 3;

@@ -29,13 +29,13 @@ import type { AnnounceLink } from '../../vip/ports.ts';
 import { Answerers } from './answerers.ts';
 import { type AnswersDeps, findAnswers } from './answers.ts';
 import { checkOf } from './check.ts';
-import type { RunProbes } from './comparison.ts';
 import { ConfiguredAddresses, type ConfiguredDeps } from './configured.ts';
 import { type EvidenceDeps, gatherEvidence } from './evidence.ts';
 import { type ProbedVip, type Snapshot, tcpPortsOf } from './groups.ts';
 import { Monitor } from './monitor.ts';
 import { Prober, type ProberDeps } from './prober.ts';
 import { SecondAnswers, type SecondAnswersDeps } from './second-answers.ts';
+import type { RunProbes } from './trials.ts';
 
 const REPLY_TIMEOUT_MS: Millis = 2_000;
 /**
