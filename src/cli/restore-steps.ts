@@ -10,7 +10,7 @@ import type { Paths } from '../config/paths.ts';
 import type { Restored } from '../prepare/restore.ts';
 
 export function restoreSteps(result: Restored, paths: Paths): string {
-  const { clusterName, nodeName, waitMs, damagedLog, voters, speakers } = result;
+  const { clusterName, nodeName, waitMs, damagedLog, voters, speakers, revokedTokens } = result;
   const suffix = dataDirSuffix(paths);
   const start =
     paths.given === null ? 'systemctl enable --now holdfast' : `holdfast agent${suffix}`;
@@ -36,6 +36,9 @@ export function restoreSteps(result: Restored, paths: Paths): string {
   return [
     `Restored ${clusterName} with ${nodeName} as its only member.`,
     ...(damagedLog === null ? [] : [`The damaged Raft log is now in ${damagedLog}.`]),
+    ...(revokedTokens.length === 0
+      ? []
+      : [`Revoked the tokens that admit voters or witnesses: ${revokedTokens.join(', ')}.`]),
     '',
     ...steps.map((lines, at) => `${at + 1}. ${lines.join('\n   ')}`),
     '',

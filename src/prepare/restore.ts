@@ -11,6 +11,7 @@ import { decodeState } from '../cluster/state/codec.ts';
 import { checkFenced, newEpoch } from '../cluster/state/epoch.ts';
 import { isSpeaker, withoutSpeakers } from '../cluster/state/roles.ts';
 import { type ClusterState, FORMAT_VERSION, type Member } from '../cluster/state/state.ts';
+import { admitsVotingMembers, checkToken } from '../cluster/state/tokens.ts';
 import { timingOf } from '../cluster/timing/timing.ts';
 import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
 import { readAgentConfigIfThere, writeAgentConfig } from '../config/agent-file.ts';
@@ -57,6 +58,8 @@ export interface Restored {
   /** The names of the saved members that must join again. Witnesses are among the voters. */
   readonly voters: readonly string[];
   readonly speakers: readonly string[];
+  /** The IDs of the saved tokens that would still have admitted a voter or a witness. */
+  readonly revokedTokens: readonly string[];
 }
 
 /** The configuration and keys that the new cluster uses on this host. */
@@ -95,7 +98,14 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
   const file = decodeSnapshotFile(request.text);
   // The saved state names a CA if the cluster had rotated its CA. That entry is dropped, because
   // the new cluster uses this host's CA.
-  const { ca: _, ...state } = decodeState(file.state);
+  const { ca: _, ...saved } = decodeState(file.state);
+  // The snapshot does not show which tokens have been revoked or used up since it was saved, so no
+  // token may admit a voter or a witness again. The tokens of speakers and workers stay valid,
+  // because speaker pods and local proxies use them without an operator.
+  const tokens = saved.tokens.map((it) =>
+    admitsVotingMembers(it.id) ? { ...it, revoked: true } : it,
+  );
+  const state = { ...saved, tokens };
   const lock = await lockNamespace();
   try {
     const former = await formerConfig(paths);
@@ -129,6 +139,9 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
       hasKubernetes: state.kubernetes !== undefined,
       voters: withoutSpeakers(others).map(({ name }) => name),
       speakers: others.filter(isSpeaker).map(({ name }) => name),
+      revokedTokens: saved.tokens
+        .filter((it) => admitsVotingMembers(it.id) && checkToken(it, deps.clock.wallNow()) === null)
+        .map(({ id }) => id),
     };
   } finally {
     lock.release();

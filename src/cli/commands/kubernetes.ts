@@ -209,6 +209,12 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
     const risks = await connectRisks(cluster.id, active, kubeconfig, account);
     if (risks.length > 0) await confirm(context.terminal, risks.join('; '), options);
     if (pool !== null) await addDefaultPool(context, agent, pool);
+    if (pool !== null && !account.isDefault && options.classOnly === undefined) {
+      context.terminal.err(
+        'note: the earlier --class-only still applies; to serve Services without a class, run ' +
+          '`holdfast kubernetes set --no-class-only`\n',
+      );
+    }
     if (holdsDrains(before) && account.drainHoldImage === undefined)
       await deleteDrainHold(kubeconfig);
     const created = await createAccount(kubeconfig, cluster.id, account, definitions);

@@ -48,6 +48,11 @@ export function tokenRole(tokenOrId: string): JoinRole | null {
   return joinRoles.find((role) => tokenOrId.startsWith(`${role}-`)) ?? null;
 }
 
+/** Whether a host can join with this token as a voter or a witness. */
+export function admitsVotingMembers(tokenOrId: string): boolean {
+  return tokenUse(tokenOrId) === 'join' && tokenRole(tokenOrId) !== 'speaker';
+}
+
 function randomLetters(crypto: Crypto, count: number): string {
   // Bytes from the largest multiple of 36 upwards are discarded. Taking them modulo 36 would make
   // the alphabet's first letters more likely than the rest.

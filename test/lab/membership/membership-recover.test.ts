@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import type { CreatedToken, TokenInfo } from '../../../src/cluster/operations.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { lasting, monotonicMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
@@ -117,7 +118,13 @@ scenario('a saved state begins a new cluster on a stopped member', async (scene)
   const file = join(lab.directory, 'saved');
   const [first, second, third] = lab.hosts;
   assert.ok(first !== undefined && second !== undefined && third !== undefined);
+  const create = async (...flags: string[]): Promise<CreatedToken> =>
+    (await second.json(['token', 'create', ...flags])) as CreatedToken;
+  const leaked = await create();
+  const witness = await create('--role', 'witness');
+  const kept = [await create('--role', 'speaker'), await create('--local')];
   await second.must(['snapshot', 'save', file]);
+  await second.must(['token', 'revoke', leaked.id]);
   assert.equal(statSync(file).mode & 0o777, 0o600);
   const spec = await first.must(['get', 'spec']);
   await first.must(['backend', 'add', '10.77.0.77:6443']);
@@ -126,7 +133,7 @@ scenario('a saved state begins a new cluster on a stopped member', async (scene)
   const offline = await first.must(['snapshot', 'save', '-']);
   const unfenced = await first.cli(['snapshot', 'restore', file, '--yes']);
   const restore = ['snapshot', 'restore', file, '--fenced', 'n2,n3', '--yes'];
-  await first.must(restore);
+  const printed = await first.must(restore);
   for (const host of [second, third]) cluster.forget(host);
   await first.startAgent();
   await observer.waitForHolder(lab.vip, (host) => host === 'n1');
@@ -138,6 +145,14 @@ scenario('a saved state begins a new cluster on a stopped member', async (scene)
   assert.equal(after.cluster.name, before.cluster.name);
   const restored = await first.must(['get', 'spec']);
   assert.equal(restored.replace(/revision: \d+/, ''), spec.replace(/revision: \d+/, ''));
+  assert.match(printed, new RegExp(`^Revoked the tokens .*${leaked.id}, ${witness.id}\\.$`, 'm'));
+  const { tokens } = (await first.json(['token', 'list'])) as { readonly tokens: TokenInfo[] };
+  assert.deepEqual(
+    tokens.map(({ id }) => id),
+    kept.map(({ id }) => id),
+  );
+  const secret = ['--token', leaked.token, '--ca-hash', leaked.caHash];
+  assert.match((await lab.client.cli(['join', first.address, ...secret])).stderr, /was revoked/);
   await comesBackInVain(scene, second);
   for (const host of [second, third]) await joinsAnew(scene, host, first, cluster.init.caHash);
   await threeVoters(scene);

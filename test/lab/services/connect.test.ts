@@ -59,7 +59,7 @@ test('connect and add-speakers', async (t) => {
 
     const { code, stderr } = await run('connect --crds');
     assert.deepEqual([code, stderr, await options()], [0, '', [false, false, false]]);
-    assert.equal((await run('connect --avoid-dead-nodes')).code, 0);
+    assert.match((await run(`${connect} --avoid-dead-nodes`)).stderr, /--class-only still applies/);
     assert.deepEqual(await options(), [false, false, true]);
   });
 
