@@ -206,7 +206,7 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
       active?.hasPools === true && conflicts.length > conflictsWith(active, competitors).length;
     reportConflicts(context, conflicts, (pool !== null || beginsToCompete) && !options.yes);
     const { cluster, members } = await agent.status({ linearizable: false });
-    const risks = await connectRisks(cluster.id, active, kubeconfig, account);
+    const risks = await connectRisks(context.terminal, cluster.id, active, kubeconfig, account);
     if (risks.length > 0) await confirm(context.terminal, risks.join('; '), options);
     if (pool !== null) await addDefaultPool(context, agent, pool);
     if (pool !== null && !account.isDefault && options.classOnly === undefined) {

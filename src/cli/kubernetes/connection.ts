@@ -1,6 +1,7 @@
 /** The active connection to Kubernetes, and whether a kubeconfig names the same cluster. */
 import { OperatingError } from '../../base/errors.ts';
 import { abridged } from '../../base/words.ts';
+import type { Terminal } from '../../cli-common/terminal.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { decodeState } from '../../cluster/state/codec.ts';
 import type { KubernetesConnection, KubernetesSettings } from '../../cluster/state/kubernetes.ts';
@@ -85,11 +86,12 @@ export async function isSameCluster(
  * The ways in which a connection with this kubeconfig and class could interrupt clients. The
  * operator must confirm them.
  *
- * `snapshot restore` and `recover` give the Holdfast cluster a new ID, so its own ServiceAccount
- * then seems to belong to another. That is no risk as long as the kubeconfig names the Kubernetes
- * cluster to which Holdfast is already connected.
+ * `snapshot restore` gives the Holdfast cluster a new ID, so its own ServiceAccount then seems to
+ * belong to another. If the kubeconfig names the Kubernetes cluster to which Holdfast is already
+ * connected, another owner is therefore only reported on `terminal`.
  */
 export async function connectRisks(
+  terminal: Terminal,
   clusterId: string,
   active: ActiveConnection | null,
   kubeconfig: string,
@@ -99,9 +101,11 @@ export async function connectRisks(
   const owner = await accountOwner(kubeconfig);
   const isKnown =
     owner === clusterId || (active !== null && (await isSameCluster(active, kubeconfig)));
-  if (!isKnown && owner !== undefined)
-    risks.push(`${otherOwnerText(kubeconfig)}, and this cluster would take it over`);
-  else if (!isKnown && active !== null) risks.push(otherClusterText(active, kubeconfig));
+  if (owner !== undefined && owner !== clusterId) {
+    const text = otherOwnerText(kubeconfig);
+    if (isKnown) terminal.err(`warning: ${text}; that is expected only after a restore\n`);
+    else risks.push(`${text}, and this cluster would take it over`);
+  } else if (!isKnown && active !== null) risks.push(otherClusterText(active, kubeconfig));
   if (active === null) return risks;
   const classes = await listServiceClasses(kubeconfig);
   const dropped = active.served.filter(({ uid }) => {
