@@ -32,20 +32,6 @@ test('token create --local creates a ten-year token that cannot join', async () 
   assert.deepEqual([ttlMs, uses], [87_600 * 3_600_000, null]);
 });
 
-test('a leader without support for local tokens is named as the cause', async () => {
-  const refuse = (code: string, message: string) => ({
-    createToken: () => Promise.reject(new OperatingError({ code, message })),
-  });
-  for (const agent of [
-    refuse('token-malformed', 'this is not a join token'),
-    refuse('bad-request', 'a token lives 1s to 8784h'),
-  ]) {
-    const { code, err } = await command(['token', 'create', '--local'], { agent });
-    assert.equal(code, 1);
-    assert.match(err, /the leader runs a version that does not support --local; upgrade all/);
-  }
-});
-
 for (const { what, hash = caHash, args, status, says } of [
   { what: 'no token', args: [], status: 2, says: /a token is needed/ },
   { what: 'half a hash', hash: 'abc', args: ['--token', token], status: 2, says: /64 hexadecimal/ },
