@@ -16,7 +16,7 @@ import { usesRouting } from '../cluster/spec/routing.ts';
 import type { Spec } from '../cluster/spec/spec.ts';
 import { subnetProblem } from '../cluster/spec/vip-address.ts';
 import { bootstrapSnapshot, type Founder } from '../cluster/state/bootstrap.ts';
-import { generateToken, storedToken } from '../cluster/state/tokens.ts';
+import { defaultTokenTtlMs, generateToken, storedToken } from '../cluster/state/tokens.ts';
 import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
 import { writeAgentConfig } from '../config/agent-file.ts';
 import {
@@ -68,6 +68,7 @@ export interface InitRequest {
   readonly httpListen: string | null;
   /** A token supplied by the operator; null generates one. */
   readonly token: string | null;
+  readonly tokenTtlMs?: number;
   /** The files of the operator's CA; null generates one. */
   readonly ca: { readonly certificate: string; readonly key: string } | null;
   readonly peers: readonly Endpoint[];
@@ -96,8 +97,6 @@ const servicesOnlyNote =
   'note: without --vip this cluster serves only LoadBalancer Services, not the Kubernetes API; ' +
   'to add a control-plane VIP later, use `holdfast vip add` and `holdfast frontend add`';
 
-const TOKEN_LIFE_MS = 24 * 3_600_000;
-
 /** @throws OperatingError if a precondition fails, before anything is written */
 export async function initCluster(request: InitRequest, deps: Deps): Promise<Initialized> {
   const { clock } = deps;
@@ -121,7 +120,7 @@ export async function initCluster(request: InitRequest, deps: Deps): Promise<Ini
     ...request.settings,
   };
   const token = request.token ?? generateToken(crypto);
-  const expiresWallMs = clock.wallNow() + TOKEN_LIFE_MS;
+  const expiresWallMs = clock.wallNow() + (request.tokenTtlMs ?? defaultTokenTtlMs.join);
   const stored = storedToken(crypto, {
     token,
     expiresWallMs,

@@ -19,6 +19,7 @@ import { shortTime } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import {
   choiceValue,
+  durationValue,
   endpointValue,
   interfaceValue,
   isDhcpVip,
@@ -54,6 +55,7 @@ export interface InitOptions extends StartOptions, RoutingOptions {
   readonly advertise?: string;
   readonly httpListen?: string;
   readonly tokenFile?: string;
+  readonly tokenTtl?: string;
   readonly caCert?: string;
   readonly caKey?: string;
   readonly peers?: string;
@@ -106,6 +108,7 @@ export const registerInit: Register = (program, context, done) => {
   )
     .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
     .option('--token-file <file>', 'use this join token; - for standard input')
+    .option('--token-ttl <duration>', 'lifetime of the join token (default: 2h)')
     .option('--ca-cert <file>', 'issue the cluster CA from this CA (PEM); needs --ca-key')
     .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--peers <hosts>', 'refuse if one of these hosts already runs a cluster', joined)
@@ -155,7 +158,7 @@ export async function requestOf(context: Context, options: InitOptions): Promise
   // also calls this function, always with a name, and must run on systems other than Linux.
   const loadHost = () => import('../../prepare/host.ts');
   const { givenToken } = await import('../../prepare/secrets.ts');
-  const { tokenFile, caCert, caKey, httpListen } = options;
+  const { tokenFile, tokenTtl, caCert, caKey, httpListen } = options;
   if ((caCert === undefined) !== (caKey === undefined)) {
     throw new UsageError('--ca-cert and --ca-key must be used together');
   }
@@ -197,6 +200,7 @@ export async function requestOf(context: Context, options: InitOptions): Promise
         ? null
         : formatEndpoint(endpointValue('--http-listen', httpListen, DEFAULT_HTTP_PORT)),
     token: await givenToken(context, tokenFile === undefined ? {} : { tokenFile }),
+    ...(tokenTtl !== undefined && { tokenTtlMs: await tokenTtlValue(tokenTtl) }),
     ca: caCert === undefined || caKey === undefined ? null : { certificate: caCert, key: caKey },
     routing: routingRequest(options),
     isBeside: options.beside === true,
@@ -205,6 +209,13 @@ export async function requestOf(context: Context, options: InitOptions): Promise
       .filter((text) => text.trim() !== '')
       .map((text) => endpointValue('--peers', text.trim(), DEFAULT_GRPC_PORT)),
   });
+}
+
+async function tokenTtlValue(text: string): Promise<number> {
+  const { tokenTtlMs } = await import('../../cluster/requests.ts');
+  const ttlMs = durationValue('--token-ttl', text);
+  if (ttlMs >= tokenTtlMs.low && ttlMs <= tokenTtlMs.high) return ttlMs;
+  throw new UsageError('--token-ttl must be between one second and one year');
 }
 
 /**

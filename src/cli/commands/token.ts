@@ -21,14 +21,6 @@ interface CreateOptions extends OutputOptions {
   readonly printJoinCommand?: boolean;
 }
 
-const usualTtl = '24h';
-/**
- * A token for `holdfast local` lives ten years by default, because a worker uses it for as long as
- * the worker exists. That is a small risk, since the token only allows reading the addresses of the
- * servers and members.
- */
-const localTtl = '87600h';
-
 /** The limit for `--uses`. It is far above the number of hosts in any cluster. */
 const MAX_USES = 10_000;
 
@@ -38,7 +30,10 @@ export const registerToken: Register = (program, context, done) => {
   withOutput(token.command('create').description('create a join token or a worker token'))
     .option('--role <role>', 'admit only this role: voter, witness or speaker (default: all)')
     .option('--local', 'create a worker token, valid only for `holdfast local`')
-    .option('--ttl <duration>', `lifetime (default: ${usualTtl}; 10 years with --local)`)
+    .option(
+      '--ttl <duration>',
+      'lifetime (default: 2h; 24h for a witness or speaker; 10 years with --local)',
+    )
     .option('--uses <n>', 'maximum number of joins (default: unlimited)')
     .option('--description <text>', 'note shown by `token list`', '')
     .option('--print-join-command', 'print only the join command')
@@ -84,22 +79,25 @@ export const registerToken: Register = (program, context, done) => {
 };
 
 async function create(agent: Operations, options: CreateOptions): Promise<CreatedToken> {
-  const { local = false, ttl = local ? localTtl : usualTtl, uses, description } = options;
+  const { local = false, role, ttl, uses, description } = options;
+  if (local && uses !== undefined) throw new UsageError('--uses cannot be combined with --local');
+  if (local && role !== undefined) throw new UsageError('--role cannot be combined with --local');
+  const { defaultTokenTtlMs, generateToken, joinRoles } = await import(
+    '../../cluster/state/tokens.ts'
+  );
+  const joinsAs = role === undefined ? 'join' : choiceValue('--role', role, joinRoles);
+  const use = local ? 'local' : joinsAs;
   const request = {
-    ttlMs: durationValue('--ttl', ttl),
+    ttlMs: ttl === undefined ? defaultTokenTtlMs[use] : durationValue('--ttl', ttl),
     uses: uses === undefined ? null : countValue('--uses', uses, MAX_USES),
     description,
     token: null,
   };
-  if (!local && options.role === undefined) return agent.createToken(request);
-  const { generateToken, joinRoles } = await import('../../cluster/state/tokens.ts');
-  const { systemCrypto } = await import('../../pki/crypto.ts');
+  if (use === 'join') return agent.createToken(request);
   if (local) {
-    if (uses !== undefined) throw new UsageError('--uses cannot be combined with --local');
-    if (options.role !== undefined) throw new UsageError('--role cannot be combined with --local');
     const { localTokenTtlMs } = await import('../../cluster/requests.ts');
     if (request.ttlMs > localTokenTtlMs.high) throw new UsageError('--ttl is at most ten years');
   }
-  const use = options.role === undefined ? 'local' : choiceValue('--role', options.role, joinRoles);
+  const { systemCrypto } = await import('../../pki/crypto.ts');
   return agent.createToken({ ...request, token: generateToken(systemCrypto(), use) });
 }

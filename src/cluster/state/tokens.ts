@@ -32,6 +32,23 @@ export interface TokenProblem {
   readonly hint: string;
 }
 
+const HOUR_MS = 3_600_000;
+
+/**
+ * How long a token lives unless the operator says otherwise.
+ *
+ * Each voter gets the CA's key, so a token that admits voters expires soon after the planned hosts
+ * have joined. A token without a role admits voters too. A worker uses its token for `holdfast
+ * local` as long as it exists, which is a small risk, because that token can only read addresses.
+ */
+export const defaultTokenTtlMs: Readonly<Record<TokenUse | JoinRole, number>> = {
+  join: 2 * HOUR_MS,
+  voter: 2 * HOUR_MS,
+  witness: 24 * HOUR_MS,
+  speaker: 24 * HOUR_MS,
+  local: 10 * 365 * 24 * HOUR_MS,
+};
+
 /** A new token: 83 bits of secret. */
 export function generateToken(crypto: Crypto, use: TokenUse | JoinRole = 'join'): string {
   const letters = randomLetters(crypto, ID_LENGTH + SECRET_LENGTH);

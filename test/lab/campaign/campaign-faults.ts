@@ -2,10 +2,12 @@
  * The faults under which two hosts must never hold the VIP, each injected into a settled cluster.
  * Each is seeded, and leaves healing and the verdict to its caller.
  */
+
 import assert from 'node:assert/strict';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { intBetween, type Prng, pick } from '../../../src/base/prng.ts';
+import type { CreatedToken } from '../../../src/cluster/operations.ts';
 import { lasting, monotonicMs, until } from '../harness/clock.ts';
 import type { Host } from '../harness/host.ts';
 import type { Scene } from '../harness/scene.ts';
@@ -352,7 +354,10 @@ const orderedFaults: readonly Fault[] = [
     play: async (stage) => {
       const { scene } = stage;
       const { cluster } = scene;
-      const victim = pick(stage.random, others(scene, await scene.holder()));
+      const holder = await scene.holder();
+      const victim = pick(stage.random, others(scene, holder));
+      // A campaign can outlast the token of `init`.
+      const { token } = (await holder.json(['token', 'create', '--ttl', '10m'])) as CreatedToken;
       const trouble = disturb(stage);
       await asked(scene, ['member', 'remove', victim.name], /no member/);
       await trouble;
@@ -363,7 +368,11 @@ const orderedFaults: readonly Fault[] = [
       await until(
         async () => {
           const via = pick(stage.random, cluster.running());
-          const { code, stderr } = await victim.cli([...cluster.joinArgs(victim, via)]);
+          const { code, stderr } = await victim.cli([
+            ...cluster.joinArgs(victim, via),
+            '--token',
+            token,
+          ]);
           return code === 0 || /already/.test(stderr);
         },
         { everyMs: 200, what: `${victim.name} to join again` },

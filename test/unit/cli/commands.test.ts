@@ -191,7 +191,7 @@ test('snapshot save writes what restore reads, and restore wants a confirmation'
   assert.match(foreign.err, /not a snapshot of Holdfast/);
 });
 
-test('token create asks for 24 hours and any number of joins unless told otherwise', async () => {
+test('token create asks for two hours and any number of joins unless told otherwise', async () => {
   const created = {
     token: 'abcdef.0123456789abcdef',
     id: 'abcdef',
@@ -206,8 +206,18 @@ test('token create asks for 24 hours and any number of joins unless told otherwi
 
   assert.equal(usual.out, `${created.joinCommand}\n`);
   const request = { description: '', token: null };
-  assert.deepEqual(usual.asked, [['createToken', { ...request, ttlMs: 86_400_000, uses: null }]]);
+  assert.deepEqual(usual.asked, [['createToken', { ...request, ttlMs: 7_200_000, uses: null }]]);
   assert.deepEqual(short.asked, [['createToken', { ...request, ttlMs: 5_400_000, uses: 3 }]]);
+
+  for (const [flags, hours] of [
+    ['--role voter', 2],
+    ['--role voter --ttl 48h', 48],
+    ['--role witness', 24],
+    ['--role speaker', 24],
+  ] as const) {
+    const { asked } = await command(['token', 'create', ...flags.split(' ')], { agent });
+    assert.partialDeepStrictEqual(asked, [['createToken', { ttlMs: hours * 3_600_000 }]]);
+  }
 });
 
 test('token revoke sends the id alone, even where the whole token was pasted', async () => {
@@ -369,6 +379,7 @@ const misused: readonly [args: readonly string[], says: RegExp][] = [
   [['backend', 'add', '10.0.0.1:1', '--weight', '0'], /--weight must be a number from 1 to 256/],
   [['frontend', 'add', 'a', '--port', '0'], /--port must be a port from 1 to 65535/],
   [['frontend', 'add', 'a', '--port', '1', '--check', 'x'], /--check must be tcp or http or/],
+  [['init', '--name', 'n1', '--token-ttl', '9000h'], /--token-ttl must be between/],
   [['token', 'create', '--ttl', 'soon'], /--ttl must be a duration like 90m or 24h/],
   [['token', 'create', '--uses', '-1'], /--uses must be a number/],
   [['init', '--frontend', '9345'], /--frontend needs --vip/],
