@@ -158,6 +158,7 @@ step('the package and one command on each controller give a VIP that waits for k
 step('workers join through the VIP, while the health checks get 401', async () => {
   await kubernetes.install();
   await untilBackends('401 from all', (it) => it.state === 'up' && it.unauthorized === true);
+  assert.equal((await statusOn(node('n1').system)).verdict, 'degraded');
 });
 
 step('connect stops at another load balancer, before it changes anything', async () => {

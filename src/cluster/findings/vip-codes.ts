@@ -123,12 +123,12 @@ export const vipCodes = {
     remedy: anywhere("the check's files must exist on every voter"),
   },
   'health-check-unauthorized': {
-    severity: 'advice',
+    severity: 'degraded',
     scope: 'cluster',
-    meaning: 'API servers answer the health check with 401 or 403.',
+    sharedBy: 'leader',
+    meaning: 'API servers answer the health check with 401 or 403, so their readiness is unknown.',
     remedy: {
-      systemd:
-        'to give the check credentials, run `holdfast kubernetes connect`, or `set` if connected',
+      systemd: 'to give the check credentials, run `holdfast kubernetes connect`',
       pod: "check that the chart's ServiceAccount and its ClusterRoleBinding exist",
     },
   },

@@ -17,6 +17,17 @@ export function usesFormat7Options(frontend: FrontendSpec): boolean {
   );
 }
 
+/**
+ * Whether this is an ordinary HTTPS check without TLS settings. Such a check has no credentials
+ * either, because credentials require a CA.
+ */
+export function isAnonymousCheck(
+  check: Pick<HealthCheckSpec, 'type' | 'expectStatus' | 'caFile' | 'systemTrust' | 'serverName'>,
+): boolean {
+  const hasTlsSettings = check.caFile !== null || check.systemTrust || check.serverName !== null;
+  return check.type === 'https' && check.expectStatus === 200 && !hasTlsSettings;
+}
+
 /** The optional fields of a check, without those that are unset. */
 export function checkOptionsOf(check: {
   readonly host?: string | undefined;

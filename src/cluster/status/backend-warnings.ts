@@ -4,7 +4,7 @@ import { abridged } from '../../base/words.ts';
 import { startsWithKubernetes } from '../distributions.ts';
 import type { Detection } from '../findings/finding.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
-import { unbalancedNames } from '../spec/frontend-options.ts';
+import { isAnonymousCheck, unbalancedNames } from '../spec/frontend-options.ts';
 import type { Spec } from '../spec/spec.ts';
 import { caRemedy } from './ca-remedy.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
@@ -39,6 +39,7 @@ export function backendFaults(local: LocalFacts, spec: Spec): Detection[] {
     ...judged(local).flatMap((frontend) => [
       ...downBackends(frontend),
       ...degradedBackends(frontend),
+      ...blindCheck(frontend, spec),
     ]),
   ];
 }
@@ -72,6 +73,33 @@ function degradedBackends(frontend: LocalFrontend): Detection[] {
         backend,
       ),
     }));
+}
+
+/**
+ * An API server that refuses the health check gives the same answer when it is ready and when it
+ * has lost etcd. It keeps its clients in both cases, so the verdict cannot vouch for them.
+ *
+ * `kubernetes connect` gives credentials only to an ordinary check of the members' API servers.
+ * The operator must give them to any other check.
+ */
+function blindCheck(frontend: LocalFrontend, spec: Spec): Detection[] {
+  if (!isKubernetesApi(frontend)) return [];
+  const blind = frontend.backends.filter((it) => it.state === 'up' && it.unauthorized === true);
+  const declared = spec.frontends.find(({ name }) => name === frontend.name);
+  if (blind.length === 0 || declared === undefined) return [];
+  const names = abridged(blind.map(({ name }) => name));
+  const detection: Detection = {
+    code: 'health-check-unauthorized',
+    subject: frontend.name,
+    message:
+      `health checks cannot see the readiness of ${names}, which answer 401 or 403, ` +
+      `so clients of ${endpointOf(frontend)} also reach a server whose etcd hangs`,
+  };
+  if (declared.backends.members && isAnonymousCheck(declared.healthCheck)) return [detection];
+  const remedy =
+    `give the healthCheck of ${frontend.name} a caFile and a valid tokenFile, or certFile and ` +
+    'keyFile, with `holdfast apply`';
+  return [{ ...detection, remedy }];
 }
 
 function withCaRemedy(remedy: string, { reason }: LocalBackend): string {
@@ -109,19 +137,10 @@ export function healthCheckFaults(local: LocalFacts): Detection[] {
 export function backendAdvice(local: LocalFacts, wallNowMs: number): Detection[] {
   return local.frontends.filter(isKubernetesApi).flatMap((frontend) => {
     const serving = frontend.backends.filter(({ state }) => state === 'up');
-    const blind = serving.filter((it) => it.unauthorized === true).map(({ name }) => name);
     const expiring = serving.filter(
       ({ certExpires = '' }) => Date.parse(certExpires) - wallNowMs <= EXPIRY_WARNING_MS,
     );
-    const unseen: Detection = {
-      code: 'health-check-unauthorized',
-      subject: frontend.name,
-      message:
-        `health checks cannot see the readiness of ${abridged(blind)}, which answer 401 or 403, ` +
-        `so clients of ${endpointOf(frontend)} also reach a server whose etcd hangs`,
-    };
     return [
-      ...(blind.length > 0 ? [unseen] : []),
       ...serving
         .filter(({ badCertificate }) => badCertificate === true)
         .map(

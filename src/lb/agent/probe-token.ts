@@ -1,6 +1,7 @@
 /** Gives the API servers' health checks the token that `kubernetes connect` has obtained. Pure. */
 import { startsWithKubernetes } from '../../cluster/distributions.ts';
 import { isKubernetesApi } from '../../cluster/spec/defaults.ts';
+import { isAnonymousCheck } from '../../cluster/spec/frontend-options.ts';
 import type { FrontendSpec, Spec } from '../../cluster/spec/spec.ts';
 import type { DesiredFrontend, HealthCheck } from '../ports.ts';
 
@@ -29,23 +30,8 @@ export function withProbeCredentials(
     onMembers.filter((it) => isKubernetesApi(it) || followsApi(it)).map(({ name }) => name),
   );
   return frontends.map((frontend) =>
-    names.has(frontend.name) && isAnonymous(frontend.healthCheck)
+    names.has(frontend.name) && isAnonymousCheck(frontend.healthCheck)
       ? { ...frontend, healthCheck: { ...frontend.healthCheck, ...files } }
       : frontend,
   );
-}
-
-/**
- * Whether this is an ordinary HTTPS check without TLS settings. Such a check has no credentials
- * either, because credentials require a CA.
- */
-function isAnonymous({
-  type,
-  expectStatus,
-  caFile,
-  systemTrust,
-  serverName,
-}: HealthCheck): boolean {
-  const hasTlsSettings = caFile !== null || systemTrust || serverName !== null;
-  return type === 'https' && expectStatus === 200 && !hasTlsSettings;
 }

@@ -91,10 +91,11 @@ test('if all have expired, none is taken out, and every member names the VIP', a
   await untilHealthy(lab.hosts);
 });
 
-test('status says that checks which get 401 cannot see readiness', async () => {
+test('checks that get 401 make every member DEGRADED', async () => {
   for (const server of servers.values()) await server.setMode(401);
-  for (const host of voters) await untilWarning(host, /cannot see the readiness of n\d, n\d, n\d/);
+  await untilAllSay('degraded', /cannot see the readiness of n\d, n\d, n\d/);
   for (const server of servers.values()) await server.setMode('ok');
+  await untilHealthy(lab.hosts);
 });
 
 test("every member names the one that lacks the check's files", async () => {

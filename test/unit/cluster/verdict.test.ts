@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { statusText } from '../../../src/cli/status-text.ts';
+import type { FrontendSpec } from '../../../src/cluster/spec/spec.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import type { KubernetesConnection } from '../../../src/cluster/state/kubernetes.ts';
 import { noServices, type ServiceState } from '../../../src/cluster/state/services.ts';
@@ -143,11 +144,27 @@ function withBackend(changes: Partial<LocalBackend>): StatusFacts {
   return { ...facts, local: { ...local, frontends } };
 }
 
-test('status warns of a check that cannot see readiness, and of a certificate that expires', () => {
+test('a check that cannot see readiness is a fault, with the remedy that fits the check', () => {
+  const blind = withBackend({ unauthorized: true });
+  const textWith = (change: (frontend: FrontendSpec) => Partial<FrontendSpec>): string => {
+    const frontends = founded.spec.frontends.map((it) => ({ ...it, ...change(it) }));
+    const state = { ...founded, spec: { ...founded.spec, frontends } };
+    return textOf({ ...blind, view: { ...view, state } });
+  };
   assert.match(
-    textOf(withBackend({ unauthorized: true })),
-    /! health checks cannot see the readiness of one.* 10.0.0.100:6443/,
+    textOf(blind),
+    /^DEGRADED.*cannot see the readiness of one.* 10.0.0.100:6443.*`holdfast kubernetes connect`/s,
   );
+  for (const text of [
+    textWith(({ healthCheck }) => ({ healthCheck: { ...healthCheck, caFile: '/ca.crt' } })),
+    textWith(({ backends }) => ({ backends: { ...backends, members: null } })),
+  ]) {
+    assert.match(text, /^DEGRADED.*tokenFile.*`holdfast apply`/s);
+    assert.doesNotMatch(text, /kubernetes connect/);
+  }
+});
+
+test('status warns of a certificate that expires', () => {
   const expiring = (certExpires: string): string => textOf(withBackend({ certExpires }));
   assert.match(expiring('2026-01-20T00:00:00.000Z'), /API server one expires at 2026-01-20/);
   assert.doesNotMatch(expiring('2026-03-01T00:00:00.000Z'), /expires at/);
