@@ -28,8 +28,18 @@ export interface Backend
   readonly servers: readonly Server[];
 }
 
+const oneInterval = "left out: a backend's state does not change the interval of its checks";
+
 const notedOptions: ReadonlyMap<string, string> = new Map([
   ['maxconn', noConnectionLimit],
+  ['minconn', noConnectionLimit],
+  ['maxqueue', `${noConnectionLimit}, and so queues no connections`],
+  ['downinter', oneInterval],
+  ['fastinter', oneInterval],
+  ['check-alpn', 'the health check offers no ALPN protocol, and speaks HTTP/1.1'],
+  ['verifyhost', 'the health check verifies only the name in healthCheck.serverName'],
+  ['resolve-prefer', "the host's resolver decides which address of a name is used"],
+  ['tcp-ut', 'Holdfast sets no TCP user timeout for each server'],
   ['slowstart', 'a recovered backend gets its full weight at once'],
   ['observe', 'only health checks mark a backend as down'],
   ['ca-file', 'the health check verifies no certificate unless you set healthCheck.caFile'],

@@ -12,7 +12,13 @@ import {
 } from './balancer.ts';
 import { allowedSources } from './haproxy-access.ts';
 import { backendOf } from './haproxy-backend.ts';
-import { bindOptions, optionsOf, reviewGlobal, reviewProxy } from './haproxy-directives.ts';
+import {
+  bindOptions,
+  noConnectionLimit,
+  optionsOf,
+  reviewGlobal,
+  reviewProxy,
+} from './haproxy-directives.ts';
 import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
 import { append, Expansion, note, type Place, placeOf, type Remark, refused } from './source.ts';
 
@@ -100,6 +106,7 @@ function bindsOf(proxy: ProxySection, findings: Findings): readonly Bind[] {
     if (count > MAX_BINDS)
       throw refused(line, `its section binds more than ${MAX_BINDS} addresses`);
     const options = new Map(optionsOf(line, 2, bindOptions, findings));
+    if (options.has('maxconn')) findings.note(line, 'maxconn', noConnectionLimit);
     return addresses.map((text) => {
       const plain = text.replace(/^ipv6@\*?(?=:\d+$)/, '::').replace(/^ipv[46]@/, '');
       // On Linux, a socket bound to `::` also accepts IPv4 clients, unless it is `v6only`.

@@ -151,3 +151,18 @@ test('HAProxy: any mix of directives gives a valid spec, and an unknown one is r
     { seed: 1, numRuns: 100 },
   );
 });
+
+test('each option that is left out although it has an effect gets a note with its line', () => {
+  const options =
+    'downinter fastinter maxqueue minconn check-alpn verifyhost resolve-prefer tcp-ut';
+  for (const option of options.split(' ')) {
+    const haproxy = `listen api
+      bind ${vip}:6443 maxconn 9
+      default-server ${option} 5
+      server a 192.0.2.1:6443 check`;
+    assert.deepEqual(
+      planned({ haproxy }).remarks.map((it) => `${it.line} ${it.what} ${it.blocking}`),
+      ['2 maxconn false', `3 ${option} false`],
+    );
+  }
+});
