@@ -63,9 +63,17 @@ export function providerVariable(container: Field | undefined, name: string): st
 
 function configuresKubeVip(values: Field): boolean {
   return (
-    values.at('config', 'address').isSet ||
-    values.at('env').entries.some(({ key }) => /^(?:vip|cp|svc|lb|bgp)_/.test(key))
+    values.at('config', 'address').isSet || hasVariables(values.at('env')) || isEarlyChart(values)
   );
+}
+
+/** Up to version 0.4.0, the chart took kube-vip's variables under `config`, and had no `env`. */
+export function isEarlyChart(values: Field): boolean {
+  return hasVariables(values.at('config')) && !values.at('env').isSet;
+}
+
+function hasVariables({ entries }: Field): boolean {
+  return entries.some(({ key }) => /^(?:vip|cp|svc|lb|bgp)_/.test(key));
 }
 
 /**

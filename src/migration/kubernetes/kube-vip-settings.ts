@@ -6,6 +6,7 @@
 import { manualPath } from '../../base/manual.ts';
 import { blocker, note, type Place, type Remark, refused } from '../source.ts';
 import type { HelmValues } from './helm.ts';
+import { isEarlyChart } from './kube-vip-helm.ts';
 import { containersOf, type Field, renderedText, type Setting, unsupported } from './manifest.ts';
 
 const switches = new Map(
@@ -186,6 +187,8 @@ export class Settings {
     settings.#tag = entries('image').findLast(({ key }) => key === 'tag')?.text ?? '';
     for (const [name, text] of Object.entries(chartDefaults))
       settings.#set(settings.#place, name, text);
+    // The early charts did not turn kube-vip's own load balancer on.
+    if (layers.some(isEarlyChart)) settings.#set(settings.#place, 'lb_enable', 'false');
     for (const each of entries('config')) settings.#set(each, each.key, each.text);
     for (const each of entries('extraArgs')) {
       const { key, text } = each;

@@ -375,3 +375,16 @@ spec: {chart: other, valuesContent: "["}
     /line 12: valuesContent is not valid YAML/,
   );
 });
+
+test('the values of the charts up to 0.4.0 are read with the defaults of those charts', () => {
+  const values = (more = ''): string => `config: {vip_interface: eth1, vip_address: ${vip}${more}}`;
+  for (const text of [values(), `kube-vip: {${values()}}`]) {
+    assert.deepEqual(plan(text).spec.vips, []);
+    assert.equal(read(text).services?.defaults.interface, 'eth1');
+  }
+  const { frontends } = plan(values(', cp_enable: "true", port: "8443"')).spec;
+  assert.deepEqual(
+    frontends.map((it) => `${it.vip}:${it.port}`),
+    [`${vip}:8443`],
+  );
+});
