@@ -6,7 +6,7 @@ import { specToDocument } from '../../cluster/spec/document.ts';
 import { parseSpecDocument } from '../../cluster/spec/parse.ts';
 import { vipProblem } from '../../cluster/spec/vip-address.ts';
 import { type OldTools, type Plan, planOf } from '../plan.ts';
-import type { Remark } from '../source.ts';
+import { type Remark, refused } from '../source.ts';
 
 /** Builds the plan, and throws unless `holdfast apply` would accept its spec. */
 export function validPlan(tools: OldTools): Plan {
@@ -17,13 +17,33 @@ export function validPlan(tools: OldTools): Plan {
     return plan;
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;
-    throw new OperatingError({
-      code: 'migration-refused',
-      message: `the configuration cannot be translated: ${error.message}`,
-      hint: 'nothing was changed; correct the old configuration',
-      facts: error.facts,
-    });
+    throw (
+      poolRefusal(error, tools) ??
+      new OperatingError({
+        code: 'migration-refused',
+        message: `the configuration cannot be translated: ${error.message}`,
+        hint: 'nothing was changed; correct the old configuration',
+        facts: error.facts,
+      })
+    );
   }
+}
+
+/**
+ * The spec's validation names a pool by its position in the plan, which the user has never seen.
+ * This names the line of the old tool's resource instead. Null if the problem is not a pool's.
+ */
+function poolRefusal({ facts }: OperatingError, tools: OldTools): OperatingError | null {
+  const [first] = Array.isArray(facts.problems) ? facts.problems : [];
+  const [, index, key = '', problem] = /^spec\.pools\[(\d+)\]\.?(\w*)\S*: (.*)$/s.exec(first) ?? [];
+  const objects = (tools.metalLb ?? tools.cilium)?.services?.poolObjects ?? [];
+  const object = objects[Number(index)];
+  if (object === undefined) return null;
+  const field = object.at(key === 'name' ? 'metadata' : 'spec', key);
+  const why = problem?.replaceAll(/spec\.pools\[(\d+)\]\S*/g, (_, at: string) => {
+    return `the pool on line ${objects[Number(at)]?.line}`;
+  });
+  return refused(field.isSet ? field : object, `the pool's ${key || 'settings'}: ${why}`);
 }
 
 /** The ID with which the user accepts a finding in `--accept`: its file name and line. */

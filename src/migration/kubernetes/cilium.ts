@@ -71,6 +71,7 @@ export function readCilium(documents: readonly Field[], file: string): Kubernete
     services: {
       ...first.place,
       pools,
+      poolObjects: ofKind(poolKind),
       loadBalancerClass: 'io.cilium/l2-announcer',
       isDefault: true,
     },

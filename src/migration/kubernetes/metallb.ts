@@ -63,9 +63,8 @@ export function readMetalLb(documents: readonly Field[], file: string): Kubernet
   append(remarks, [...objects.flatMap(objectFindings), ...unknownFieldFindings(ofKind)]);
   const translated = peersOf(ofKind, remarks);
   const { peers, passwords } = translated;
-  const pools = ofKind('IPAddressPool')
-    .toSorted((a, b) => rankOf(a) - rankOf(b))
-    .map((pool) => poolOf(pool, ofKind, translated, remarks));
+  const poolObjects = ofKind('IPAddressPool').toSorted((a, b) => rankOf(a) - rankOf(b));
+  const pools = poolObjects.map((pool) => poolOf(pool, ofKind, translated, remarks));
   const args = objects
     .filter(isMetalLb)
     .flatMap(containersOf)
@@ -82,6 +81,7 @@ export function readMetalLb(documents: readonly Field[], file: string): Kubernet
     services: {
       ...first.place,
       pools,
+      poolObjects,
       loadBalancerClass: ownClass ?? 'holdfast',
       isDefault: ownClass === undefined,
     },

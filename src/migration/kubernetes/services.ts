@@ -16,12 +16,14 @@ import {
 } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { blocker, type Place, type Remark, refused } from '../source.ts';
-import type { Setting } from './manifest.ts';
+import type { Field, Setting } from './manifest.ts';
 
 export const anyMember = 'any member can hold the addresses, not only the nodes selected here';
 
 export interface OldServices extends Place {
   readonly pools: readonly PoolSpec[];
+  /** If each pool comes from a resource: those resources, in the order of `pools`. */
+  readonly poolObjects?: readonly Field[];
   readonly loadBalancerClass: string;
   /** Whether the old tool also serves Services without a class. */
   readonly isDefault: boolean;

@@ -497,3 +497,19 @@ test('a node preference for only some Services of a pool is a finding', () => {
   const exact = plan(pool, ['L2Advertisement', 'a', spec]);
   assert.doesNotMatch(JSON.stringify(exact.remarks), /apply to all Services of the pool/);
 });
+
+test('a pool that the spec would refuse is reported with its line', () => {
+  const other = ['192.0.2.64/28'];
+  const first = { addresses: other, serviceAllocation: { priority: 1 } };
+  const cases: readonly (readonly [Resource, RegExp])[] = [
+    [['IPAddressPool', 'no spaces', first], /m.yaml, line 2: the pool's name: must be/],
+    [['IPAddressPool', 'x'.repeat(64), first], /m.yaml, line 2: the pool's name: must be/],
+    [['IPAddressPool', 'a', { addresses: other }], /m.yaml, line 2: the pool's name: /],
+    [['IPAddressPool', 'b', { addresses }], /m.yaml, line 2: the pool's addresses: .*overlaps/],
+    [
+      ['IPAddressPool', 'b', { addresses: other, serviceAllocation: { namespaces: ['A B'] } }],
+      /m.yaml, line 2: the pool's namespaces: must be/,
+    ],
+  ];
+  for (const [bad, message] of cases) assert.throws(() => plan(pool, bad), message);
+});
