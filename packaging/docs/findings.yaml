@@ -110,6 +110,8 @@ vip-unmanaged: >-
   Only if no client runs on this host. The fence keeps the host from answering others, but its own processes, such as the kubelet, may not reach the holder.
 vip-in-network-file: >-
   Yes, until this host reboots or reloads its network configuration. The finding then becomes [`vip-unmanaged`](#vip-unmanaged).
+vip-in-tunnel: >-
+  Only if no client comes through the tunnel. Such clients cannot reach the address.
 vip-left-behind: >-
   Only if no client runs on this host. Its own processes may connect to the leftover address instead of the holder.
 vip-name-changed: >-
@@ -130,6 +132,8 @@ backend-degraded: >-
   [example](../guides/troubleshooting.md#the-api-servers-have-lost-etcd).
 health-check-broken: >-
   Yes, while all backends are healthy. As the holder, this host would send clients to any backend that accepts TCP connections, even a broken one.
+connections-denied: >-
+  No. Clients may be served, but the agent cannot tell a broken backend from a healthy one, and the data path `proxy` cannot connect at all.
 health-check-unauthorized: >-
   Yes. Clients are served. But the check cannot tell when an API server has lost its etcd, so that server would keep its clients.
 api-certificate-expiring: >-

@@ -14,7 +14,19 @@ export type TcpOutcome<Reply> =
   /** `reply` is null if the caller asked for no exchange of data, or if the exchange timed out. */
   | { readonly kind: 'connected'; readonly reply: Reply | null }
   | { readonly kind: 'timeout' }
-  | { readonly kind: 'error'; readonly code: string };
+  | { readonly kind: 'error'; readonly code: string; readonly isDenied?: true };
+
+/** The reason of a health check, or of a test of a VIP, whose connection {@link isDenial}. */
+export const deniedHere = 'connect denied by a policy on this host';
+
+/**
+ * Whether this host forbade the connection before it sent a packet, as SELinux, AppArmor and
+ * Landlock do. The errno alone does not show that, because a remote firewall that rejects an IPv6
+ * connection causes EACCES too. Node.js names the local address only if connect() itself failed.
+ */
+export function isDenial(error: Error): boolean {
+  return ['EACCES', 'EPERM'].includes(errorCode(error) ?? '') && error.message.includes('- Local');
+}
 
 /** @param timeoutMs applies to the handshake, and again to the exchange */
 export async function probeTcp<Reply = never>(
@@ -27,7 +39,11 @@ export async function probeTcp<Reply = never>(
   const handshake = new Promise<TcpOutcome<Reply>>((resolve) => {
     socket.once('connect', () => resolve({ kind: 'connected', reply: null }));
     socket.on('error', (error) =>
-      resolve({ kind: 'error', code: errorCode(error) ?? error.message }),
+      resolve({
+        kind: 'error',
+        code: errorCode(error) ?? error.message,
+        ...(isDenial(error) && { isDenied: true }),
+      }),
     );
   });
   try {

@@ -6,6 +6,7 @@
 export type ReasonCode =
   | 'connection-refused'
   | 'connect-timeout'
+  | 'connect-denied'
   | 'unresolved'
   | 'disk-unwritable'
   | 'stopping';

@@ -299,11 +299,15 @@ function placed(
   const wanted = request.interface;
   const placement = placeVip(address, links, { wanted, isRouted: request.isRouted });
   if ('refused' in placement) {
-    const names = links.filter((link) => !link.loopback).map(({ name }) => name);
+    const names = links.filter((it) => !it.loopback && it.mac !== null).map(({ name }) => name);
+    const listed = names.join(', ') || 'none';
     throw new OperatingError({
       code: 'vip-not-placeable',
       message: `the VIP ${address} cannot be held here: ${placement.refused}`,
-      hint: `name one of this host's interfaces with --interface: ${names.join(', ') || 'none'}`,
+      hint:
+        placement.tunnel === undefined
+          ? `name one of this host's interfaces with --interface: ${listed}`
+          : `choose an address in the subnet of an Ethernet interface: ${listed}`,
       facts: { vip: address, interfaces: names },
     });
   }

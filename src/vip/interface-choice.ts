@@ -10,13 +10,26 @@ import { parseInterfaceSelector } from '../base/interface-selector.ts';
 import { type IpFamily, inSubnet, ipFamily, subnetTest } from '../base/ip.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
+/** A link without layer 2, which has a VIP in its subnet while no Ethernet interface does. */
+export interface Tunnel {
+  readonly name: string;
+  /**
+   * The subnet is larger than that of a usual LAN, such as 10.0.0.0/8. It may then only overlap
+   * addresses that routers bring to another interface.
+   */
+  readonly isWide: boolean;
+}
+
+const LAN_PREFIX_LENGTH = { 4: 24, 6: 64 } as const;
+
 export type Placement =
   | {
       readonly interface: string;
       /** A warning for the operator, or null. */
       readonly warning: string | null;
+      readonly tunnel?: Tunnel;
     }
-  | { readonly refused: string };
+  | { readonly refused: string; readonly tunnel?: Tunnel };
 
 export interface PlacementHints {
   /** The configured interface, as a selector (base/interface-selector.ts). */
@@ -34,10 +47,16 @@ export function placeVip(
   const family = ipFamily(address);
   if (family === null) return { refused: `${address} is not an IP address` };
   const near = linksNear(address, links);
+  const tunnel = hints.isRouted || best(near) ? undefined : tunnelOf(address, family, near);
+  const onTunnel = tunnel === undefined ? null : { refused: inTunnel(address, tunnel), tunnel };
   if (hints.wanted != null) {
     const link = select(hints.wanted, { family, links, near });
     if ('refused' in link) return link;
-    if (link.mac === null) return { refused: `interface ${link.name} has no MAC address` };
+    if (link.mac === null)
+      return onTunnel ?? { refused: `interface ${link.name} has no MAC address` };
+    // Routers may bring the address to this link, so an explicit choice is not refused.
+    if (onTunnel)
+      return { interface: link.name, warning: onTunnel.refused, tunnel: onTunnel.tunnel };
     return {
       interface: link.name,
       warning: hints.isRouted || near.includes(link) ? null : outside(address, link),
@@ -46,7 +65,24 @@ export function placeVip(
   const chosen = best(near) ?? (hints.isRouted ? bestUplink(links) : undefined);
   if (chosen !== undefined) return { interface: chosen.name, warning: null };
   if (hints.isRouted) return { refused: 'no Ethernet interface leads to a router' };
-  return { refused: `no interface has a subnet with ${address} in it, and none was named` };
+  return (
+    onTunnel ?? { refused: `no interface has a subnet with ${address} in it, and none was named` }
+  );
+}
+
+function tunnelOf(address: string, family: IpFamily, [link]: readonly Link[]): Tunnel | undefined {
+  if (link === undefined) return undefined;
+  const subnets = indexOf(link).subnets.filter((it) => contains(it, address));
+  const isWide = subnets.every(({ prefixLength }) => prefixLength < LAN_PREFIX_LENGTH[family]);
+  return { name: link.name, isWide };
+}
+
+/** A VIP moves by ARP or NDP, which WireGuard, tun, GRE and IP-in-IP links do not carry. */
+export function inTunnel(what: string, tunnel: Tunnel): string {
+  return (
+    `${what} is in the subnet of ${tunnel.name}, a tunnel without layer 2, ` +
+    'whose clients cannot follow a VIP'
+  );
 }
 
 /**

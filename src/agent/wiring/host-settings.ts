@@ -1,10 +1,12 @@
 /** Connects the periodic check of this host's settings to the kernel. */
 import { hostOf } from '../../cluster/assign.ts';
 import type { HostSettings } from '../../cluster/findings/host-settings.ts';
+import { firstAddresses } from '../../cluster/spec/pools.ts';
 import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
 import { conntrackUsage, linkSysctl } from '../../linux/host/inspection.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { reversePathProblems } from '../../services/probe/reverse-path.ts';
+import { inTunnel, type Tunnel } from '../../vip/interface-choice.ts';
 import type { Components } from './components.ts';
 
 export function wireHostSettings(c: Components): HostSettings {
@@ -28,6 +30,18 @@ export function wireHostSettings(c: Components): HostSettings {
     conntrack: conntrackUsage,
     reversePath: () =>
       reversePathProblems(state(), places(), (link) => linkSysctl('ipv4', link, 'rp_filter')),
+    tunnels: () => [
+      ...c.vips
+        .placed()
+        .flatMap(({ address, tunnel }) =>
+          tunnel ? { address, ...described(`the VIP ${address}`, tunnel) } : [],
+        ),
+      ...(state().spec.pools ?? []).flatMap((pool) => {
+        const placed = firstAddresses(pool).map((it) => places().place(it, pool.name));
+        const tunnel = placed.find((it) => it.tunnel)?.tunnel;
+        return tunnel ? { pool, ...described(`the pool ${pool.name}`, tunnel) } : [];
+      }),
+    ],
     podBridge: () => {
       // A bridge on this host may drop the traffic for other nodes' pods. Finding that out means
       // reading the routing table, which is large on a Kubernetes node. So the table is read only
@@ -41,4 +55,8 @@ export function wireHostSettings(c: Components): HostSettings {
       return mayBeBridged ? bridgeBeforePods(nodes) : null;
     },
   };
+}
+
+function described(what: string, tunnel: Tunnel): { message: string; isWide: boolean } {
+  return { message: inTunnel(what, tunnel), isWide: tunnel.isWide };
 }

@@ -6,6 +6,7 @@
 
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
+import type { PoolSpec } from '../spec/spec.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import type { ReversePathProblem, ServicesStatus } from '../status/document.ts';
 import { assignOnlyPools } from '../status/service-holders.ts';
@@ -45,7 +46,15 @@ export interface HostSettings {
   readonly reversePath: () => readonly ReversePathProblem[];
   /** Why this host cannot forward outside clients to the pods of other nodes, or null. */
   readonly podBridge: () => string | null;
+  /** The control-plane VIPs and the pools that lie in the subnet of a tunnel. */
+  readonly tunnels: () => readonly InTunnel[];
 }
+
+/** `isWide` is set if the tunnel's subnet may only overlap the addresses of another network. */
+type InTunnel = { readonly message: string; readonly isWide: boolean } & (
+  | { readonly address: string }
+  | { readonly pool: PoolSpec }
+);
 
 type View = Pick<ClusterView, 'state' | 'selfId'>;
 
@@ -73,7 +82,27 @@ export function hostSettingFaults(view: View, host: HostSettings): Detection[] {
     ...reversePath(served, host),
     ...bridge(view, served, host),
     ...missedVips(view, host),
+    ...inTunnels(view, host),
   ];
+}
+
+/**
+ * A VIP in a tunnel's subnet that has been placed on Ethernet serves none of the tunnel's clients.
+ * It is only advice if the VIP's clients may come through a router instead, or if a pool is unused.
+ */
+function inTunnels({ state }: View, host: HostSettings): Detection[] {
+  const { allocations } = state.services ?? noServices;
+  const servesTunnel = (pool: PoolSpec): boolean =>
+    pool.gateway === undefined && [...allocations.values()].some((it) => it.pool === pool.name);
+  return host
+    .tunnels()
+    .slice(0, MAX_PROBLEMS)
+    .map((it) => {
+      const subject = 'pool' in it ? it.pool.name : it.address;
+      const { message, isWide } = it;
+      const isFault = !isWide && (!('pool' in it) || servesTunnel(it.pool));
+      return { code: 'vip-in-tunnel', subject, message, severity: isFault ? 'degraded' : 'advice' };
+    });
 }
 
 function affected(vips: readonly Allocation[]): string {

@@ -19,18 +19,21 @@ const WORST_FIRST = ['down', 'unknown', 'degraded'] as const satisfies readonly 
  */
 export function judge(all: readonly Finding[], self: string): Judgement {
   const isAdvice = ({ severity }: Finding): boolean => severity === 'advice';
-  const faults = all.filter((it) => !isAdvice(it) && !isExplained(it, all));
-  const findings = distinct([...faults, ...all.filter(isAdvice)]);
+  const shown = all.filter((it) => !isExplained(it, all));
+  const findings = distinct([...shown.filter((it) => !isAdvice(it)), ...shown.filter(isAdvice)]);
   const worst = WORST_FIRST.find((severity) => all.some((it) => it.severity === severity));
   return { verdict: worst ?? 'healthy', findings, warnings: warningsOf(findings, self) };
 }
 
 /**
- * Whether this finding can be left out, because another one gives its cause. There is one such
- * case: a holder reports that a second host answers for its Service VIP, and the second host
- * reports why it does, which is that its kube-proxy runs without strictARP.
+ * Whether this finding can be left out, because another one gives its cause. There are two such
+ * cases:
+ * - A holder reports that a second host answers for its Service VIP, and the second host reports
+ *   why it does, which is that its kube-proxy runs without strictARP.
+ * - A new cluster waits for its first API server, but an agent may not connect to any.
  */
 function isExplained({ code, subject }: Finding, all: readonly Finding[]): boolean {
+  if (code === 'first-api-server') return all.some((it) => it.code === 'connections-denied');
   return (
     code === 'service-vip-answered-twice' &&
     all.some((it) => it.code === 'kube-proxy-strict-arp' && it.host === subject)

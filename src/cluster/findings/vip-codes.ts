@@ -57,6 +57,18 @@ export const vipCodes = {
     meaning: "This host's network configuration will add a VIP again.",
     remedy: anywhere('remove it from that file'),
   },
+  'vip-in-tunnel': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning:
+      'A VIP or a pool is in the subnet of a tunnel such as WireGuard, which carries no ARP. It ' +
+      'is `advice` if that subnet is larger than a /24 or /64, or the pool is unused or has a ' +
+      'gateway.',
+    remedy: anywhere(
+      "use addresses in an Ethernet interface's subnet, or announce them by routing",
+    ),
+  },
   'vip-left-behind': {
     severity: 'advice',
     scope: 'host',
@@ -121,6 +133,15 @@ export const vipCodes = {
     sharedBy: 'any',
     meaning: 'This host cannot run a health check.',
     remedy: anywhere("the check's files must exist on every voter"),
+  },
+  'connections-denied': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: "A security policy of this host denies the agent's connections to backends or VIPs.",
+    remedy: anywhere(
+      'allow them in the policy of {host}; `ausearch -m avc` or `dmesg` shows the denial',
+    ),
   },
   'health-check-unauthorized': {
     severity: 'degraded',

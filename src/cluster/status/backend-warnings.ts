@@ -1,5 +1,6 @@
 /** Warnings about the backends of this host's frontends, and about their health checks. Pure. */
 
+import { deniedHere } from '../../base/tcp-probe.ts';
 import { abridged } from '../../base/words.ts';
 import { startsWithKubernetes } from '../distributions.ts';
 import type { Detection } from '../findings/finding.ts';
@@ -8,6 +9,7 @@ import { isAnonymousCheck, unbalancedNames } from '../spec/frontend-options.ts';
 import type { Spec } from '../spec/spec.ts';
 import { caRemedy } from './ca-remedy.ts';
 import type { LocalBackend, LocalFacts, LocalFrontend } from './local-facts.ts';
+import { isDenied } from './observed-by.ts';
 import { endpointOf } from './words.ts';
 
 /**
@@ -46,7 +48,7 @@ export function backendFaults(local: LocalFacts, spec: Spec): Detection[] {
 
 function downBackends(frontend: LocalFrontend): Detection[] {
   const { name, backends } = frontend;
-  const down = backends.filter(({ state }) => state === 'down');
+  const down = backends.filter((it) => it.state === 'down' && !isCheckDenied(it));
   if (down[0] !== undefined && down.length === backends.length) {
     const message = `no backend of ${name} answers: ${down[0].reason}`;
     const remedy = `start one of them to serve ${endpointOf(frontend)}`;
@@ -63,7 +65,7 @@ function downBackends(frontend: LocalFrontend): Detection[] {
 /** Reports the backends that still get connections, but whose clients may see errors. */
 function degradedBackends(frontend: LocalFrontend): Detection[] {
   return frontend.backends
-    .filter(({ state, cannotProbe }) => state === 'degraded' && cannotProbe !== true)
+    .filter((it) => it.state === 'degraded' && it.cannotProbe !== true && !isCheckDenied(it))
     .map((backend) => ({
       code: 'backend-degraded',
       subject: `${frontend.name}/${backend.name}`,
@@ -131,6 +133,28 @@ export function healthCheckFaults(local: LocalFacts): Detection[] {
     const message = `${local.name} cannot run ${check}: ${cause}`;
     return [{ code: 'health-check-broken', subject: frontend.name, message }];
   });
+}
+
+function isCheckDenied({ reason }: LocalBackend): boolean {
+  return reason.startsWith(deniedHere);
+}
+
+/**
+ * Reports the health checks and the tests of VIPs whose connections this host forbids. Their
+ * failure is no fault of the servers or of the network, so no other finding mentions it.
+ */
+export function deniedConnections({ name, frontends, vips }: LocalFacts): Detection[] {
+  const targets = [
+    ...frontends.flatMap((it) =>
+      it.backends.some(isCheckDenied) ? `the backends of ${it.name}` : [],
+    ),
+    ...vips.flatMap(({ address, observed }) => (observed && isDenied(observed) ? address : [])),
+  ];
+  if (targets.length === 0) return [];
+  const message =
+    `a policy on ${name}, such as SELinux or AppArmor, denies the agent's connections to ` +
+    abridged(targets);
+  return [{ code: 'connections-denied', message }];
 }
 
 /** Warnings that are not known to affect a client yet. */

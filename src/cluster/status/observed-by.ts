@@ -24,10 +24,15 @@ export function observersOf(facts: StatusFacts): (address: string) => VipStatus[
     );
 }
 
+/** A probe that its own host has denied says nothing about the VIP. */
+export function isDenied(seen: Observation): boolean {
+  return hasCode(seen, 'connect-denied');
+}
+
 /** This host's probes of the VIPs that the leader holds. */
 export function ownObservations({ local }: StatusFacts): readonly OwnObservation[] {
   return local.vips.flatMap(({ observed }) =>
-    observed == null ? [] : beforeServers(observed, local),
+    observed == null || isDenied(observed) ? [] : beforeServers(observed, local),
   );
 }
 
@@ -39,7 +44,7 @@ export function currentObservations({ view, local, observed }: StatusFacts): rea
     const here = vips.get(address);
     return here?.heldHere === true && (here.sinceWallMs ?? 0) <= atWallMs;
   });
-  return current.map((each) => beforeServers(each, local));
+  return current.filter((each) => !isDenied(each)).map((each) => beforeServers(each, local));
 }
 
 /**

@@ -7,7 +7,12 @@ import { withoutQuorum } from '../findings/without-quorum.ts';
 import { hasCode } from '../reasons.ts';
 import { findVip } from '../spec/vip-index.ts';
 import { memberById } from '../state/state.ts';
-import { backendAdvice, backendFaults, healthCheckFaults } from './backend-warnings.ts';
+import {
+  backendAdvice,
+  backendFaults,
+  deniedConnections,
+  healthCheckFaults,
+} from './backend-warnings.ts';
 import { bgpFaults, bgpStatus } from './bgp.ts';
 import { dataPathFaults } from './counts.ts';
 import type { GuardStatus, MemberStatus, ServicesStatus, StatusDocument } from './document.ts';
@@ -119,6 +124,7 @@ function detect(
     ...(view.quorum ? [] : [noQuorum(facts, members, areServicesDown)]),
     ...lanFaults(view.state),
     ...unreachableMembers(undiverged),
+    ...deniedConnections(local),
     ...backendFaults(local, view.state.spec),
     ...dataPathFaults(local, local.frontends),
     ...healthCheckFaults(local),

@@ -6,6 +6,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
+import { hasCode } from '../../cluster/reasons.ts';
 import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
@@ -62,7 +63,9 @@ export class Monitors {
         return isSpeaker(memberById(state, selfId)) ? [] : vips.exclusive();
       },
       connect: async (address: string, port: number, timeoutMs: Millis) => {
-        const why = await connectOnce(clock, address, port, timeoutMs);
+        const failure = await connectOnce(clock, address, port, timeoutMs);
+        // A connection that this host has forbidden is no sign of an outage.
+        const why = failure !== null && hasCode(failure, 'connect-denied') ? null : failure;
         if (why !== null || vips.vip.holds(address)) return why;
         // A member may forward its own connections to the VIP straight to a backend. So a
         // successful connection does not prove that the VIP has a holder, and this host also checks

@@ -20,6 +20,7 @@ import { TLSSocket } from 'node:tls';
 import { unreachable } from '../../base/assert.ts';
 import { afterReading, type Clock, type Millis } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { deniedHere, isDenial } from '../../base/tcp-probe.ts';
 import { endpoint } from '../data-path.ts';
 import type { HealthCheck } from '../ports.ts';
 import { CertificateWatch } from './certificate-watch.ts';
@@ -448,7 +449,8 @@ function isRefusal(error: unknown): boolean {
   return errorCode(error) === 'ECONNREFUSED';
 }
 
-function connectErrorReason(error: unknown): string {
+function connectErrorReason(error: Error): string {
+  if (isDenial(error)) return deniedHere;
   const code = errorCode(error);
   return (code && CONNECT_REASONS[code]) ?? `connect failed: ${describeError(error)}`;
 }

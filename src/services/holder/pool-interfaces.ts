@@ -132,7 +132,10 @@ export class PoolInterfaces {
   }
 
   /** The VIP's interface on this host, or the problem that keeps the host from holding the VIP. */
-  place(address: string, pool: string): Pick<PlacedVip, 'interface' | 'problem' | 'isRouted'> {
+  place(
+    address: string,
+    pool: string,
+  ): Pick<PlacedVip, 'interface' | 'problem' | 'isRouted' | 'tunnel'> {
     const use = this.#reserved.get(address);
     if (use !== undefined) return { interface: null, problem: `${address} is ${use}` };
     return this.#place(address, pool, this.links);

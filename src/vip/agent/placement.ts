@@ -8,7 +8,7 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { VipSpec } from '../../cluster/spec/spec.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
-import { isNear, linkProblem, placeVip } from '../interface-choice.ts';
+import { isNear, linkProblem, placeVip, type Tunnel } from '../interface-choice.ts';
 import type { Link } from '../ports.ts';
 
 /** What decided the interface. `config` stands for `agent.yaml`. */
@@ -23,6 +23,8 @@ export interface PlacedVip {
   readonly problem: string | null;
   /** Set if clients reach the VIP only through a router, so ARP and NDP cannot find its holder. */
   readonly isRouted?: true;
+  /** The tunnel in whose subnet the VIP lies, although it has been placed on another link. */
+  readonly tunnel?: Tunnel;
 }
 
 type LocalChoice = Pick<AgentConfig, 'interface' | 'interfaces'>;
@@ -105,6 +107,7 @@ export function placeVips(
     }
     const problem = linkProblem(placed.interface, links);
     const found = { address, interface: placed.interface, from, problem };
+    if (placed.tunnel !== undefined) return { ...found, tunnel: placed.tunnel };
     if (vip.announce === undefined) return found;
     if (!vip.ecmp && links.some((link) => isNear(address, link))) return found;
     return { ...found, from: wanted === null ? 'uplink' : from, isRouted: true };

@@ -16,7 +16,7 @@ import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { LATE_REPLY_MS } from '../../base/silence.ts';
 import { queueSlice } from '../../base/slices.ts';
-import { probeTcp } from '../../base/tcp-probe.ts';
+import { deniedHere, probeTcp } from '../../base/tcp-probe.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import {
@@ -188,6 +188,7 @@ export class Reachability {
       CONNECT_MS,
     );
     if (failure === null || hasCode(failure, 'connection-refused')) return null;
+    if (hasCode(failure, 'connect-denied')) return failure;
     return { reason: `${failure.reason}; check that the router accepts the route` };
   }
 
@@ -343,6 +344,7 @@ export async function connectOnce(
   if (outcome.kind === 'connected') return null;
   if (outcome.kind === 'timeout') return connectTimeout(port);
   if (outcome.code === 'ECONNREFUSED') return connectionRefused(port);
+  if (outcome.isDenied) return { code: 'connect-denied', reason: deniedHere };
   return { reason: `connect to port ${port}: ${outcome.code}` };
 }
 

@@ -26,6 +26,7 @@ const healthy: HostSettings = {
   conntrack: () => ({ count: 900, max: 1_000 }),
   reversePath: () => [],
   podBridge: () => null,
+  tunnels: () => [],
 };
 
 function codesOf(changes: Partial<HostSettings>, allocation = web, owner = 'n1'): string {
@@ -101,4 +102,18 @@ test('a host shares why it refuses a pool only while that leaves a VIP without a
   assert.equal(codesOf(refusing('main'), web, ''), 'cannot-hold-services');
   assert.equal(codesOf(refusing('main'), { ...web, localMembers: ['n2'] }, ''), '');
   assert.equal(codesOf(refusing('*')), 'cannot-hold-services');
+});
+
+test("an address in a tunnel's subnet is a fault unless a router may bring its clients", () => {
+  const state = { ...founded, services: { ...noServices, allocations: new Map([['', web]]) } };
+  const severityOf = (found: ReturnType<HostSettings['tunnels']>[number]): string | undefined =>
+    hostSettingFaults({ selfId: 'n1', state }, { ...healthy, tunnels: () => [found] })[0]?.severity;
+  const narrow = { message: '', isWide: false };
+  const pool = { name: 'main', addresses: [], namespaces: [], autoAssign: true, interface: 'eth0' };
+
+  assert.equal(severityOf({ ...narrow, address: web.address }), 'degraded');
+  assert.equal(severityOf({ ...narrow, pool }), 'degraded');
+  assert.equal(severityOf({ ...narrow, address: web.address, isWide: true }), 'advice');
+  assert.equal(severityOf({ ...narrow, pool: { ...pool, name: 'unused' } }), 'advice');
+  assert.equal(severityOf({ ...narrow, pool: { ...pool, gateway: ['10.0.0.1'] } }), 'advice');
 });
