@@ -71,7 +71,8 @@ export async function runLocal(paths: LocalPaths, notifySocket: string | null): 
   const ended = new Promise<void>((resolve) => {
     for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => resolve());
   });
-  process.on('SIGHUP', () => listener.refresh());
+  // HAProxy's users send SIGUSR2 to reload it, and by default that would end the process.
+  for (const signal of ['SIGHUP', 'SIGUSR2']) process.on(signal, () => listener.refresh());
   await listener.start();
   // Remove a socket file that an earlier run has left. Windows uses a named pipe instead, which
   // disappears with its process.

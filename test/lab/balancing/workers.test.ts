@@ -166,7 +166,8 @@ scenario('a member that joins is learned, and its API server used', async (scene
   await cluster.join(lab.host('n3'));
   await until(
     async () => {
-      host.reload();
+      // This is how HAProxy's users ask for a reload.
+      host.listener.signal('SIGUSR2');
       return Object.keys(await host.servers()).length === 3;
     },
     { what: 'the third server', saw: () => host.listener.log() },
