@@ -16,6 +16,7 @@ import type {
   OwnObservation,
   PeerContact,
 } from '../cluster/status/local-facts.ts';
+import type { ServiceProxy } from '../cluster/status/proxy-words.ts';
 import { statusWithoutFrontends } from '../cluster/status/status.ts';
 import type { TimingView } from '../cluster/timing/choice.ts';
 import type { Availability } from '../events/availability/availability.ts';
@@ -55,6 +56,7 @@ export interface FactSources {
   readonly reversePath?: NonNullable<LocalFacts['serviceVips']>['reversePath'];
   readonly returnPath?: NonNullable<LocalFacts['serviceVips']>['returnPath'];
   readonly proxyWatch?: Pick<ProxyWatch, 'report'>;
+  readonly serviceProxy?: () => ServiceProxy;
   readonly bgpSessions?: () => readonly BgpSessionStatus[];
   readonly announcements: Readonly<AnnouncementCounts>;
   readonly lb: LbController;
@@ -106,6 +108,7 @@ export interface LocalSources
     | 'unreached'
     | 'serviceVips'
     | 'proxyWatch'
+    | 'serviceProxy'
     | 'reversePath'
     | 'returnPath'
   > {
@@ -154,6 +157,7 @@ export function localFacts(
       isGranted: from.serviceVips?.isGranted() === true,
       answeringMac: (address) => from.serviceVips?.answeringMac(address) ?? null,
       proxy: from.proxyWatch?.report()?.health,
+      serviceProxy: from.serviceProxy,
       reversePath: from.reversePath,
       returnPath: from.returnPath,
     },

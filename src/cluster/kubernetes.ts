@@ -1,5 +1,7 @@
 /** The operations behind `holdfast kubernetes`. */
+
 import type { AvoidanceOperations, Kubelet, MemberKubelet } from './avoidance.ts';
+import type { CiliumReport } from './cilium-report.ts';
 import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 
 /** Holdfast's tokens for the Kubernetes API. They are issued, renewed and fetched together. */
@@ -105,6 +107,8 @@ export interface ControllerReport {
    * VIP drops. Absent if there are none, or if the leader runs 0.12.0 or earlier.
    */
   readonly closedPorts?: readonly { readonly service: string; readonly ports: string }[];
+  /** Absent in a cluster without Cilium, or if the leader runs 0.13.0 or earlier. */
+  readonly cilium?: CiliumReport;
 }
 
 export interface ConnectedStatus extends Discovery {

@@ -75,6 +75,7 @@ export const egressReasons = [
   'EgressBypassed',
   'EgressPodsNotCovered',
   'EgressUnverified',
+  'EgressUncertain',
 ] as const;
 
 export type EgressReason = (typeof egressReasons)[number];

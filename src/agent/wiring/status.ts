@@ -18,8 +18,10 @@ import { BareVips } from '../../lb/agent/bare-vips.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
 import { hasForeignProgram } from '../../linux/host/link-programs.ts';
 import { hasListener } from '../../linux/host/tcp-sockets.ts';
+import { interfaceIndex } from '../../linux/libc.ts';
 import { returnPathProblems } from '../../services/gateway/return-path.ts';
 import { proxyAlarms } from '../../services/holder/proxy-alarms.ts';
+import { ciliumInterface } from '../../services/holder/proxy-watch.ts';
 import { type FactSources, frontendFacts, httpFacts, livez, readyz } from '../facts.ts';
 import { listenAt } from '../start-stop.ts';
 import type { Components } from './components.ts';
@@ -63,6 +65,10 @@ export function wireSources(c: Components): FactSources {
     bgpSessions: () => c.routing.sessions(),
     serviceVips: c.member.serviceVips,
     proxyWatch: c.member.proxyWatch,
+    serviceProxy: () => ({
+      kind: c.member.proxyWatch.kind() ?? 'unknown',
+      hasCilium: interfaceIndex(ciliumInterface) !== 0,
+    }),
     reversePath: settings.reversePath,
     returnPath: () => [
       ...c.gateways.problems(),

@@ -2,6 +2,7 @@
  * The facts that `doctor` collects about a host, before evaluation. An unavailable fact carries the
  * reason instead of a value.
  */
+import type { CiliumReport } from '../../cluster/cilium-report.ts';
 import type { GuardStatus, StatusDocument } from '../../cluster/status/document.ts';
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
 
@@ -90,6 +91,8 @@ export interface DeadNodeFacts {
   /** The Nodes of live members whose kubelet accepts no connection from this host. */
   readonly filteredKubelets: readonly string[];
   readonly nodesWithoutMember: readonly string[];
+  /** Absent in a cluster without Cilium. */
+  readonly cilium?: CiliumReport;
 }
 
 export interface SteeringFacts {

@@ -49,8 +49,9 @@ export async function gatherDeadNodes(
     self ? trySteering(self) : null,
     filteredAmong(context.clock, others),
   ]);
-  const { nodesWithoutMember = [] } = controller;
-  return { value: { avoids, marks, steering, filteredKubelets, nodesWithoutMember } };
+  const { nodesWithoutMember = [], cilium } = controller;
+  const value = { avoids, marks, steering, filteredKubelets, nodesWithoutMember };
+  return { value: { ...value, ...(cilium && { cilium }) } };
 }
 
 async function askLeader(context: Context, paths: Paths): Promise<KubernetesStatus | null> {

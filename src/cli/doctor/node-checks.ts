@@ -7,6 +7,7 @@ import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
 import { apiServerChecks } from './api-server.ts';
 import { bgpChecks, redirectChecks } from './bgp.ts';
 import { type Check, fail, ok, warn } from './check.ts';
+import { ciliumChecks } from './cilium.ts';
 import { deadNodeChecks } from './dead-nodes.ts';
 import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
 import { findingChecks, remedyOf } from './findings.ts';
@@ -66,6 +67,7 @@ export function nodeChecks(facts: DoctorFacts): readonly Check[] {
     ...redirectChecks(facts),
     ...serviceChecks(facts),
     ...deadNodeChecks(facts),
+    ...ciliumChecks(facts),
     ...lanChecks(known(facts.status) ?? {}),
     ...sysctls(facts),
     ...facts.ports.map((port) => portCheck(port, facts)),

@@ -9,6 +9,7 @@ import {
 } from '../../cluster/findings/host-settings.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import type { MemberStatus, ServicesStatus } from '../../cluster/status/document.ts';
+import { absentProxyRemedy, proxyName } from '../../cluster/status/proxy-words.ts';
 import { addressFaults } from '../../cluster/status/service-addresses.ts';
 import { impairedText, problemText, serviceFaults } from '../../cluster/status/services.ts';
 import { noVipPhrase } from '../../cluster/status/words.ts';
@@ -121,8 +122,8 @@ function quorumChecks({ pools }: ServicesStatus): readonly Check[] {
 function forwardingChecks(services: ServicesStatus, self: string): readonly Check[] {
   const name = 'service-forwarding';
   const hint =
-    'check the kubelet, kube-proxy, CNI and VLAN of that node; if you have replaced kube-proxy, ' +
-    'run `holdfast kubernetes set` to detect that';
+    `check the kubelet, ${proxyName(services.serviceProxy)}, CNI and VLAN of that node; if you ` +
+    'have replaced the service proxy, run `holdfast kubernetes set` to detect that';
   const dropped = services.vips.find(({ state }) => state === 'not-forwarded');
   if (dropped !== undefined) {
     return [fail(name, `Service VIP ${dropped.address} is not forwarded: ${dropped.reason}`, hint)];
@@ -143,7 +144,7 @@ function forwardingChecks(services: ServicesStatus, self: string): readonly Chec
           name,
           'no service proxy answers at 127.0.0.1:10256, so this host ' +
             'may get VIPs that it cannot forward',
-          'start kube-proxy, or enable the health endpoint of its replacement',
+          absentProxyRemedy(services.serviceProxy),
         ),
       ];
     default:

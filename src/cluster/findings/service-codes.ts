@@ -3,7 +3,9 @@ import { anywhere, type Definitions, readLog, unlessRolledBack } from './definit
 import { tooManyPortsRemedy } from './service-texts.ts';
 
 const checkService = anywhere('run `holdfast service check`');
-const checkNode = anywhere('check the kubelet, kube-proxy and CNI of that node');
+const checkNode = anywhere(
+  'check the kubelet, service proxy (kube-proxy or Cilium) and CNI of that node',
+);
 
 export const serviceCodes = {
   'nothing-served': {

@@ -12,6 +12,7 @@ import type { PoolSpec } from '../spec/spec.ts';
 import type { FindingList } from '../state/controller-findings.ts';
 import type { LanStatus } from './lan.ts';
 import type { NetworkProblem } from './link-test.ts';
+import type { ServiceProxy } from './proxy-words.ts';
 
 export interface StatusDocument extends LanStatus {
   readonly apiVersion: 'holdfast/v1';
@@ -286,6 +287,8 @@ export interface ServicesStatus {
   }[];
   /** This host's service proxy; absent unless the host is a node of a connected cluster. */
   readonly proxy?: ProxyHealth;
+  /** Which service proxy this host runs. Absent if that is not known. */
+  readonly serviceProxy?: ServiceProxy;
   /** Held VIPs that answer probes on no member, despite a ready endpoint. Absent if none. */
   readonly silent?: readonly string[];
   /** What keeps members from forwarding connections to each other. Absent if nothing does. */

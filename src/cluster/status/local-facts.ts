@@ -5,6 +5,7 @@ import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
 import type { Detection } from '../findings/finding.ts';
 import type { GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
 import type { Observation } from './observations.ts';
+import type { ServiceProxy } from './proxy-words.ts';
 
 export interface OwnObservation extends Observation {
   /** How many probes in a row have failed. */
@@ -107,6 +108,7 @@ export interface LocalFacts {
     readonly isSilent?: (address: string, id: NodeId) => boolean;
     readonly spreadCounts?: () => NonNullable<ServicesStatus['spread']>['here'];
     readonly proxy?: ServicesStatus['proxy'];
+    readonly serviceProxy?: (() => ServiceProxy) | undefined;
     readonly reversePath?: (() => NonNullable<ServicesStatus['reversePath']>) | undefined;
     readonly returnPath?: (() => NonNullable<ServicesStatus['returnPath']>) | undefined;
   };

@@ -28,6 +28,7 @@ import type { ClusterState } from '../state/state.ts';
 import { controlPlanePool } from '../state/vip-services.ts';
 import type { ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
+import { policyAdvice, type ServiceProxy, withProxyName } from './proxy-words.ts';
 
 interface Facts extends Pick<StatusFacts, 'view'> {
   readonly local: Pick<StatusFacts['local'], 'name' | 'isChartPod' | 'serviceVips'> &
@@ -40,8 +41,13 @@ export interface Holding extends Pick<ServiceVipStatus, 'state' | 'holder' | 're
   readonly risk?: { readonly cause: string; readonly remedy?: string };
 }
 
-export function impairmentReason({ fault }: ImpairedMember, unserved: readonly string[]): string {
-  return fault !== null ? reasons[fault] : `${reasons.unserved} for ${abridged(unserved)}`;
+export function impairmentReason(
+  { fault }: ImpairedMember,
+  unserved: readonly string[],
+  proxy: ServiceProxy | undefined,
+): string {
+  const reason = fault !== null ? reasons[fault] : `${reasons.unserved} for ${abridged(unserved)}`;
+  return withProxyName(reason, proxy);
 }
 
 /**
@@ -275,6 +281,7 @@ function forwardingOf(
 ): (owner: NodeId, vip: Allocation) => Holding {
   const { spec, services = noServices } = state;
   const ecmpPools = new Set(spec.pools?.filter(({ ecmp }) => ecmp).map(({ name }) => name));
+  const proxy = local.serviceVips?.serviceProxy?.();
   const unrouted = new Set(services.forwarding?.unrouted);
   const silent = new Set(services.probes?.silent);
   const impaired = services.forwarding?.impaired ?? [];
@@ -304,7 +311,9 @@ function forwardingOf(
       dropped(id, `${reasons['not-a-node']}; ${speakerRemedy(local, 'the nodes')}`);
     if (culprit !== undefined) {
       const { id, fault } = culprit;
-      return isNoNode(state, culprit) ? noNode(id) : dropped(id, explain(fault, services, id, vip));
+      if (isNoNode(state, culprit)) return noNode(id);
+      const why = withProxyName(explain(fault, services, id, vip), proxy);
+      return dropped(id, fault === 'fails-probe' ? why + policyAdvice(proxy) : why);
     }
     // If a VIP answers no probe and no member is known to be a Node, the likely cause is that its
     // holder is not a Node. That conclusion is not drawn once Nodes are known, because a
@@ -313,7 +322,7 @@ function forwardingOf(
     const isRecent = (id: NodeId): boolean => impaired.some((it) => it.id === id && it.isRecent);
     const doubtful = faults.find(({ id, forwards }) => forwards === 'maybe' && !isRecent(id));
     if (doubtful === undefined) return { state: 'held', holder, reason: '' };
-    const why = reasons[doubtful.fault];
+    const why = withProxyName(reasons[doubtful.fault], proxy);
     const cause = `the forwarding rules of ${names.get(doubtful.id)} may be outdated: ${why}`;
     return { state: 'held', holder, reason: cause, risk: { cause } };
   };

@@ -15,6 +15,7 @@ import { deadNodeRisk } from './dead-nodes.ts';
 import type { ServicesStatus, ServiceVipStatus } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 import { networkProblems } from './link-test.ts';
+import { policyAdvice } from './proxy-words.ts';
 import {
   assignOnlyPools,
   type Holding,
@@ -45,6 +46,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     reversePath,
     returnPath,
   } = facts.local.serviceVips ?? {};
+  const serviceProxy = facts.local.serviceVips?.serviceProxy?.();
   const holdingOf = holdings(facts);
   const all = vips.map((vip) => ({ vip, holding: holdingOf(vip) }));
   const inState = (state: Holding['state']) => all.filter(({ holding }) => holding.state === state);
@@ -101,16 +103,19 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
       const failure = services.probes?.failures.find((it) => it.id === id);
       if (impaired && isNoNode(facts.view.state, impaired)) return [];
       if (impaired) {
-        const reason = impairmentReason(impaired, impaired.unserved);
+        const reason = impairmentReason(impaired, impaired.unserved, serviceProxy);
         return { name, reason, ...(hasRules(impaired) && !failure && { hasRules: true as const }) };
       }
-      return failure ? { name, reason: probeReason(failure) } : [];
+      if (failure === undefined) return [];
+      const advice = failure.kind === 'syn' ? policyAdvice(serviceProxy) : '';
+      return { name, reason: probeReason(failure) + advice };
     }),
     ...(silent.length > 0 && { silent }),
     ...(network.length > 0 && { network }),
     ...(reversePath && { reversePath: reversePath() }),
     ...(returnPath && { returnPath: returnPath() }),
     ...(proxy && isNode && { proxy }),
+    ...(serviceProxy && serviceProxy.kind !== 'unknown' && { serviceProxy }),
     vips: [...unheld, ...dropped, ...unknown, ...idle, ...standby, ...served, ...unannounced]
       .slice(0, limit)
       .map(({ vip, holding: { isMoving: _, risk: __, ...holding } }) => ({
@@ -248,7 +253,8 @@ export function serviceAdvice(status: ServicesStatus | undefined): Detection[] {
     message,
   });
   const silentVips = abridged(status?.silent ?? [], MAX_LISTED);
-  const silent = `no node answers probes for Service VIP ${silentVips}`;
+  const advice = policyAdvice(status?.serviceProxy);
+  const silent = `no node answers probes for Service VIP ${silentVips}${advice}`;
   return [
     ...(full.length === 0
       ? []

@@ -155,8 +155,8 @@ function problemOf(
   if (freshness === 'unusable') return 'the agent has no current list of the endpoints';
   if (excess > 0) return `the size limit leaves out ${count(excess, 'Service')}`;
   if (self === undefined) return '';
-  if (proxy.kind === 'none') return 'kube-proxy has no iptables, nftables or IPVS rules';
   if (proxy.hasCilium) return 'Cilium translates the connections of pods itself';
+  if (proxy.kind === 'none') return 'kube-proxy has no iptables, nftables or IPVS rules';
   if (freshness === 'drops') return 'the list of the endpoints may be out of date';
   if (unsteered === 0) return '';
   if (proxy.settings === null) return 'kube-proxy does not serve its settings on port 10249';

@@ -2,7 +2,7 @@
  * Watches Cilium's configuration and its agents' pods. On a Service's address, Cilium can drop the
  * packets to every port that no Service declares. That harms only a Service whose pods connect out
  * from its VIP (egress), and a control-plane VIP that Services share. So the watches start only
- * when one of those features is used.
+ * when one of those features is used, or for `doctor` when a Node shows that Cilium has run on it.
  *
  * A failure here does not end the controller's session with the API server, because it can be
  * permanent: a ServiceAccount from an older `holdfast kubernetes connect` lacks the permission to

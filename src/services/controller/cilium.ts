@@ -1,12 +1,19 @@
 /**
- * The three ways in which Cilium affects Services. Pure.
+ * The ways in which Cilium affects Services. Pure.
  * - The Services that Cilium creates for a Gateway or an Ingress have no pods.
  * - Cilium's address allocator, LB-IPAM, competes with Holdfast to give Services their addresses.
  * - From version 1.19, Cilium can drop packets to a Service's address on every port that no Service
  *   declares.
+ * - Its eBPF host routing bypasses egress (cilium-routing.ts).
  */
 import type { V1ConfigMap, V1Pod } from '@kubernetes/client-node';
-import type { PortDrop, Service } from './service.ts';
+import {
+  ebpfHostRoutingOf,
+  type RoutingAgent,
+  type RoutingConfig,
+  unreadableRouting,
+} from './cilium-routing.ts';
+import type { CiliumEffect, Service } from './service.ts';
 import type { Slice } from './topology.ts';
 
 export const ciliumConfigName = 'cilium-config';
@@ -25,11 +32,7 @@ const lbIpamManager = 'cilium-operator-lb-ipam';
 const envoyLabels = ['cilium.io/ingress', 'io.cilium.gateway/owning-gateway'];
 const FIRST_DROPPING_MINOR = 19;
 
-export interface CiliumConfig {
-  readonly namespace: string;
-  /** When the ConfigMap was last changed, in RFC 3339. */
-  readonly changed: string;
-  readonly replacesKubeProxy: boolean;
+export interface CiliumConfig extends RoutingConfig {
   /** LB-IPAM is responsible for Services without a class. */
   readonly isDefaultIpam: boolean;
   readonly hasLbIpam: boolean;
@@ -38,17 +41,18 @@ export interface CiliumConfig {
    * Service declares.
    */
   readonly hasWildcards: boolean;
+  /** `native`, or the tunnel's protocol. */
+  readonly routing: string;
+  /** `snat`, `dsr` or `hybrid`. */
+  readonly lbMode: string;
+  readonly usesXdp: boolean;
+  /** Cilium serves kube-proxy's health endpoint where the agents look for it. */
+  readonly servesHealthz: boolean;
 }
 
-export interface CiliumAgent {
-  readonly namespace: string;
-  /** When the pod was created, in RFC 3339. A pod reads the configuration only when it starts. */
-  readonly created: string;
-  /**
-   * Whether this agent's version of Cilium can drop packets to a Service's address on the ports
-   * that no Service declares. Null if the image's tag does not show the version.
-   */
-  readonly canDrop: boolean | null;
+export interface CiliumAgent extends RoutingAgent {
+  /** Null if the image's tag does not show the version. */
+  readonly version: string | null;
 }
 
 export interface CiliumView {
@@ -58,13 +62,27 @@ export interface CiliumView {
 
 export function summarizeCiliumConfig({ metadata, data = {} }: V1ConfigMap): CiliumConfig {
   const times = (metadata?.managedFields ?? []).map(({ time }) => String(time ?? ''));
+  // An absent key has the default of Cilium's agent. The spellings of true are those of Go.
+  const isOn = (key: string, byDefault = false): boolean =>
+    /^(1|t|true)$/i.test(data[key] ?? `${byDefault}`);
+  const masquerades = ['ipv4', 'ipv6'].some(
+    (family) => isOn(`enable-${family}`, true) && isOn(`enable-${family}-masquerade`, true),
+  );
+  const healthz = data['kube-proxy-replacement-healthz-bind-address'] ?? '';
   return {
     namespace: metadata?.namespace ?? '',
     changed: times.sort().at(-1) ?? '',
-    replacesKubeProxy: data['kube-proxy-replacement'] === 'true',
+    replacesKubeProxy: isOn('kube-proxy-replacement'),
     isDefaultIpam: (data['default-lb-service-ipam'] ?? 'lbipam') === 'lbipam',
     hasLbIpam: data['enable-lb-ipam'] !== 'false',
     hasWildcards: data['bpf-lb-enable-wildcard-entries'] !== 'false',
+    routing: data['routing-mode'] === 'native' ? 'native' : (data['tunnel-protocol'] ?? 'vxlan'),
+    lbMode: data['bpf-lb-mode'] ?? 'snat',
+    hasLegacyRouting: isOn('enable-host-legacy-routing'),
+    masqueradesByIptables: masquerades && !isOn('enable-bpf-masquerade'),
+    hasIpsec: isOn('enable-ipsec'),
+    usesXdp: (data['bpf-lb-acceleration'] ?? 'disabled') !== 'disabled',
+    servesHealthz: healthz.endsWith(':10256'),
   };
 }
 
@@ -77,11 +95,15 @@ export function summarizeCiliumAgent({ metadata, spec, status }: V1Pod): CiliumA
   const agent = spec?.containers.find(({ name }) => name === 'cilium-agent');
   const hasEnded = ['Succeeded', 'Failed'].includes(status?.phase ?? '');
   if (agent === undefined || !spec?.hostNetwork || hasEnded) return null;
-  const [, major, minor] = /:v?(\d+)\.(\d+)[^/]*$/.exec(agent.image ?? '') ?? [];
+  const [, version = null, major, minor] =
+    /:v?((\d+)\.(\d+)(?:\.\d+)?)[^/]*$/.exec(agent.image ?? '') ?? [];
+  const overrides = [...(agent.args ?? []), ...(agent.env ?? []).map(({ name }) => name)];
   return {
     namespace: metadata?.namespace ?? '',
     created: String(metadata?.creationTimestamp ?? ''),
-    canDrop: major === undefined ? null : major !== '1' || Number(minor) >= FIRST_DROPPING_MINOR,
+    version,
+    minor: version === null ? null : major === '1' ? Number(minor) : Infinity,
+    setsHostRouting: overrides.some((it) => /enable.host.legacy.routing(=true)?$/i.test(it)),
   };
 }
 
@@ -96,9 +118,9 @@ export function portDropOf(
   view: CiliumView | null,
   isOnNodes: boolean,
   loadBalancerClass: string | undefined,
-): PortDrop | null {
+): CiliumEffect | null {
   if (loadBalancerClass !== undefined && !ciliumClasses.includes(loadBalancerClass)) return null;
-  const doubt = (why: string): PortDrop => ({
+  const doubt = (why: string): CiliumEffect => ({
     isCertain: false,
     message: `Cilium may drop the address's other ports, ${why}`,
   });
@@ -118,8 +140,9 @@ export function portDropOf(
   if (view.agents.length === 0 && isOnNodes && view.configs.some(drops))
     return doubt(`and none of its pods runs; wait for them, or ${giveClass}`);
 
-  let found: PortDrop | null = null;
-  for (const { namespace, created, canDrop } of view.agents) {
+  let found: CiliumEffect | null = null;
+  for (const { namespace, created, minor } of view.agents) {
+    const canDrop = minor === null ? null : minor >= FIRST_DROPPING_MINOR;
     const config = view.configs.find((it) => it.namespace === namespace);
     if (canDrop === false || !config?.replacesKubeProxy) continue;
     if (drops(config) && canDrop)
@@ -134,15 +157,18 @@ export function portDropOf(
 }
 
 /**
- * Sets `competitor` on the Services whose status LB-IPAM writes, and `portDrop` on those at whose
- * address Cilium may drop the unused ports.
+ * Sets `competitor` on the Services whose status LB-IPAM writes, `portDrop` on those at whose
+ * address Cilium may drop the unused ports, and `ebpfHostRouting` on those that want egress.
  */
 export function withCilium(
   services: readonly Service[],
   view: CiliumView | null | undefined,
   isOnNodes: boolean,
 ): readonly Service[] {
-  const byClass = new Map<string | undefined, PortDrop | null>();
+  const byClass = new Map<string | undefined, CiliumEffect | null>();
+  const hostRouting = view
+    ? ebpfHostRoutingOf(view)
+    : view === null && isOnNodes && unreadableRouting;
   return services.map((service) => {
     const { isManaged, loadBalancerClass: name, otherWriter } = service;
     if (!isManaged) return service;
@@ -150,11 +176,13 @@ export function withCilium(
       byClass.set(name, portDropOf(view, isOnNodes, name));
     const portDrop = byClass.get(name);
     const isContested = otherWriter === lbIpamManager;
-    if (!portDrop && !isContested) return service;
+    const ebpfHostRouting = service.egress && hostRouting;
+    if (!portDrop && !isContested && !ebpfHostRouting) return service;
     const remedy = name === undefined ? lbIpamRemedy : "delete Cilium's pools";
     return {
       ...service,
       ...(portDrop && { portDrop }),
+      ...(ebpfHostRouting && { ebpfHostRouting }),
       ...(isContested && { competitor: { name: lbIpamName, remedy } }),
     };
   });

@@ -16,6 +16,7 @@ import { accountOf, probeAccount, projectedTokenMark, requestToken } from './acc
 import { AddressProbes, type AddressProbesDeps } from './address-probes.ts';
 import { AnswerWatch, type AnswerWatchDeps } from './answer-watch.ts';
 import { ApiServers, healthPath } from './api-servers.ts';
+import { ciliumReportOf } from './cilium-report.ts';
 import { CiliumWatch } from './cilium-watch.ts';
 import { type Api, ApiError, type Target } from './client.ts';
 import { conditionsOf, isAnnounced } from './conditions.ts';
@@ -248,6 +249,8 @@ export class Controller {
         await namespaces.prepare();
         const users = [...services.items.values()].filter(wantsEgress);
         if (users.length > 0 || config().openVips?.vips.length) await cilium.start();
+        // Only `doctor` needs them otherwise, so no Service waits for the lists.
+        else if ([...nodes.items.values()].some((it) => it.hasCilium)) void cilium.start();
         await endpoints.follow(new Set(users.map(({ namespace }) => namespace)));
       };
       await resources.start();
@@ -330,7 +333,8 @@ export class Controller {
       for (const change of changes) await commit(change);
       session.publisher.publish(this.#withConditions(outcomes));
       session.egress = egress;
-      session.notices = notices;
+      const cilium = ciliumReportOf(observed, config().connection.isDefault);
+      session.notices = { ...notices, ...(cilium && { cilium }) };
       if (config().isDisconnecting && !outcomes.some(({ service }) => isAnnounced(service)))
         this.#deps.onWithdrawn?.();
       session.resources.wake();

@@ -112,6 +112,7 @@ class Planner {
     const why =
       egressObstacle(service, pool) ??
       clusterObstacle(vip, config, hosts.length + networks.length) ??
+      (service.ebpfHostRouting?.isCertain ? service.ebpfHostRouting.message : null) ??
       this.#dropObstacle(service, address);
     if (why !== null) return notApplied(address, why);
 
@@ -252,6 +253,10 @@ class Planner {
         `only pods on its holder connect out from ${address}; ` +
         `not covered: ${abridged(uncovered.sort())}`;
       return { reason: 'EgressPodsNotCovered', message };
+    }
+    if (service.ebpfHostRouting !== undefined) {
+      const message = `the pods may keep their usual source: ${service.ebpfHostRouting.message}`;
+      return { reason: 'EgressUncertain', message };
     }
     if (this.#input.pods?.get(service.namespace) !== null) return null;
     const message =

@@ -9,7 +9,7 @@ import type { Topology } from './topology.ts';
 
 const MAX_LISTED = 3;
 
-export type Notices = Pick<ControllerReport, 'ambiguousMembers' | 'closedPorts'>;
+export type Notices = Pick<ControllerReport, 'ambiguousMembers' | 'closedPorts' | 'cilium'>;
 
 export function noticesOf({ outcomes, allocations }: Plan, topology: Topology): Notices {
   const ambiguousMembers = topology.ambiguousMembers.slice(0, MAX_LISTED);

@@ -44,11 +44,8 @@ export interface EgressRequest {
   readonly invalid?: string;
 }
 
-/**
- * Says that Cilium drops, or may drop, packets to a Service's address on every port that no Service
- * declares.
- */
-export interface PortDrop {
+/** Something that Cilium does, or may do, which breaks a feature for a Service. */
+export interface CiliumEffect {
   readonly isCertain: boolean;
   /** Says what Cilium does, and what to do about it. */
   readonly message: string;
@@ -100,7 +97,10 @@ interface Surroundings {
    */
   readonly givesHeadStart?: boolean;
   readonly hasStaleFinalizer?: boolean;
-  readonly portDrop?: PortDrop;
+  /** Cilium drops packets to the Service's address on every port that no Service declares. */
+  readonly portDrop?: CiliumEffect;
+  /** Cilium sends the pods' packets past netfilter. Set only if the Service asks for egress. */
+  readonly ebpfHostRouting?: CiliumEffect;
 }
 
 export interface Service extends ServiceUse, Ingress, Surroundings {

@@ -28,6 +28,12 @@ import type {
   ServiceVipStatus,
 } from '../../cluster/status/document.ts';
 import { networkProblems } from '../../cluster/status/link-test.ts';
+import {
+  absentProxyRemedy,
+  policyAdvice,
+  proxyName,
+  type ServiceProxy,
+} from '../../cluster/status/proxy-words.ts';
 import { impairmentReason, isNoNode } from '../../cluster/status/service-holders.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { passes, type Result } from './comparison.ts';
@@ -43,6 +49,7 @@ export interface VipEvidence {
   /** What the holder reports about itself; null if it did not answer. */
   readonly host: {
     readonly proxy: string | undefined;
+    readonly serviceProxy?: ServiceProxy;
     /** The name of the VIP's state on the holder. */
     readonly state?: string;
     /**
@@ -100,8 +107,10 @@ const egressRemedies: Readonly<Record<EgressReason, string>> = {
   EgressBypassed: "set the pool's `gateway`, unless all partners are reached through its interface",
   EgressPodsNotCovered: 'run one replica, or keep the replicas on one node, on the pod network',
   EgressUnverified: 'run `holdfast kubernetes set` to grant that, or upgrade the chart',
+  EgressUncertain: 'then check which source address a partner sees',
 };
 const MAX_EGRESS_PODS = 16;
+const MAX_NAMED_PORTS = 10;
 
 const vipSteps = [
   ['holder', holderStep],
@@ -198,7 +207,10 @@ function holderStep(
   // be a different one. So this step fails only if the probes of this Service go unanswered too.
   const isLeaderAtFault = status.pool === controlPlanePool && status.state === 'not-forwarded';
   if (isLeaderAtFault && !synsTo(holder, results).some(passes))
-    return fail(status.reason, 'every voter needs kube-proxy, and a pod of each Local Service');
+    return fail(
+      status.reason,
+      'every voter needs a service proxy, and a pod of each Local Service',
+    );
   const where = `${status.holder ?? name}${host?.state ? `, state ${host.state}` : ''}`;
   if (state.kubernetes === undefined || state.services?.nodeIds.includes(holder))
     return ok(`${where}${placement ? `: ${placement}` : ''}`);
@@ -263,6 +275,7 @@ function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
   const { status, holder, results, host } = vip;
   const { state } = evidence;
   const name = namesOf(state, [holder]);
+  const proxy = host?.serviceProxy;
   const podRange = podRangeFault(vip, evidence);
   if (podRange) return fail(`on ${name}: ${podRange.message}`, podRange.remedy);
   const impaired = state.services?.forwarding?.impaired.find(({ id }) => id === holder);
@@ -270,8 +283,8 @@ function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
   if (impaired && isNoNode(state, impaired)) return skipped(`${name} is not a Kubernetes node`);
   if (impaired && (impaired.fault !== null || impaired.unserved.includes(status.address))) {
     return (own.some(passes) ? warn : fail)(
-      `${name} holds it, but ${impairmentReason(impaired, [status.address])}`,
-      `check the kubelet and kube-proxy on ${name}`,
+      `${name} holds it, but ${impairmentReason(impaired, [status.address], proxy)}`,
+      `check the kubelet and ${proxyName(proxy)} on ${name}`,
     );
   }
   if (own.some(passes)) return ok(`${name} forwards a SYN`);
@@ -284,14 +297,11 @@ function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
         state,
         others.map(({ target }) => target),
       )}, but not through ${name}`,
-      `check kube-proxy, the CNI and the routes to pods on ${name}`,
+      `check the ${proxyName(proxy)}, CNI and routes to pods on ${name}${policyAdvice(proxy)}`,
     );
   }
   if (host?.proxy === 'ready') return ok(`healthy on ${name}`);
-  return warn(
-    `no healthy service proxy was found on ${name}`,
-    'start kube-proxy, or enable the health endpoint of its replacement',
-  );
+  return warn(`no healthy service proxy was found on ${name}`, absentProxyRemedy(proxy));
 }
 
 function endpointsStep(vip: VipEvidence, evidence: Evidence): StepResult {
@@ -337,7 +347,8 @@ function endpointsStep(vip: VipEvidence, evidence: Evidence): StepResult {
   }
   return fail(
     `a SYN to ${ports(dead)} gets no answer`,
-    'check the pods and the pod network; if a NetworkPolicy excludes the nodes, test from a client',
+    'check the pods and the pod network; if a NetworkPolicy excludes the nodes, ' +
+      `test from a client${policyAdvice(host?.serviceProxy)}`,
   );
 }
 
@@ -396,15 +407,26 @@ function keptRoutesStep({ status }: VipEvidence, { state }: Evidence): StepResul
 }
 
 /**
- * Advice for a Service with the port of TFTP or FTP, and otherwise null. The step counts as skipped
- * and not as a warning, because no probe can tell whether the server keeps to the listed ports.
+ * Names the ports that the Service's VIPs admit, because a client of any other port just hangs.
+ * Null without a VIP of a pool, as only those drop ports.
+ *
+ * With the port of TFTP or FTP, the step counts as skipped and not as a warning, because no probe
+ * can tell whether the server keeps to the listed ports.
  */
 function dataPortsStep({ state, key, vips }: Evidence): StepResult | null {
   const uses = vips.flatMap(
     ({ status }) => state.services?.allocations.get(status.address)?.services ?? [],
   );
-  const advice = dataPortAdvice(uses.find((it) => it.key === key)?.ports ?? []);
-  return advice === null ? null : skipped(advice);
+  const own = uses.find((it) => it.key === key)?.ports ?? [];
+  if (own.length === 0) return null;
+  const advice = dataPortAdvice(own);
+  if (advice !== null) return skipped(advice);
+  const listed = abridged(
+    own.map(({ port, protocol }) => `${port}/${protocol}`),
+    MAX_NAMED_PORTS,
+  );
+  const shared = uses.some((it) => it.key !== key) ? ' and the ports of its other Services' : '';
+  return ok(`the VIP admits ${listed}${shared}, and by default drops other ports and protocols`);
 }
 
 /** One step for any egress problem of the whole VIP, and one for the source address of each pod. */

@@ -140,12 +140,16 @@ function repeated<T>(items: readonly T[], length: number): T[] {
  * shortened and made printable.
  */
 function hostFacts(
-  { proxy, reversePath, returnPath, vips }: ServicesStatus,
+  { proxy, serviceProxy, reversePath, returnPath, vips }: ServicesStatus,
   { address, pool }: Allocation,
 ): VipEvidence['host'] {
   const text = (value: unknown): string => printable(String(value), MAX_TEXT_CHARS);
   const own = Array.isArray(vips) ? vips.find((it) => it?.address === address) : undefined;
-  const known = { proxy, ...(own?.holderState && { state: text(own.holderState) }) };
+  const known = {
+    proxy,
+    ...(serviceProxy && { serviceProxy }),
+    ...(own?.holderState && { state: text(own.holderState) }),
+  };
   if (!Array.isArray(reversePath)) return { ...known, reversePath: undefined };
   const found = ipFamily(address) === 4 && reversePath.find((it) => it?.pool === pool);
   const detour = (Array.isArray(returnPath) ? returnPath : []).find(

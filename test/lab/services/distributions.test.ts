@@ -174,8 +174,43 @@ async function restartCilium(version: string): Promise<void> {
   });
 }
 
-test('the control-plane VIP is shared only while Cilium leaves its other ports open', async () => {
+async function untilDoctor(pattern: RegExp): Promise<void> {
+  let seen = '';
+  await until(
+    async () => {
+      seen = (await lab.host('n1').cli(['doctor'])).stdout;
+      return pattern.test(seen);
+    },
+    { everyMs: 500, what: `${pattern} from doctor`, saw: () => seen },
+  );
+}
+
+test('doctor describes Cilium, and egress is refused under its eBPF host routing', async () => {
   await asAdmin('kubectl -n kube-system create serviceaccount default || true');
+  await cluster.api.call('POST', `${system}/configmaps`, {
+    metadata: { name: 'cilium-config' },
+    data: { 'kube-proxy-replacement': 'true', 'enable-bpf-masquerade': 'true' },
+  });
+  await restartCilium('v1.18.6');
+  const conditions = [{ type: 'NetworkUnavailable', status: 'False', reason: 'CiliumIsUp' }];
+  await cluster.api.call('PATCH', '/api/v1/nodes/n1/status', { status: { conditions } });
+  await untilDoctor(/WARN +cilium +Cilium 1.18.6, .*eBPF host routing/);
+  await untilDoctor(/set Cilium's defaultLBServiceIPAM=none .*--mark-dead-pods/);
+  await untilDoctor(/set Cilium's kubeProxyReplacementHealthzBindAddr=0.0.0.0:10256, and/);
+
+  const annotations = { 'holdfast/egress': 'true' };
+  await cluster.api.createService('caller', { externalTrafficPolicy: 'Local' }, annotations);
+  await untilProblem('caller', /egress from .* is off: .*bpf.hostLegacyRouting=true/);
+  const events = 'kubectl get events --field-selector reason=EgressNotApplied';
+  await until(async () => (await asAdmin(events)).includes('bpf.hostLegacyRouting=true'), {
+    what: 'the Event',
+  });
+  await untilDoctor(/bpf.hostLegacyRouting=true \(egress needs it\)/);
+
+  await asAdmin('kubectl delete service caller; kubectl -n kube-system delete cm cilium-config');
+});
+
+test('the control-plane VIP is shared only while Cilium leaves its other ports open', async () => {
   await cluster.api.call('POST', `${system}/configmaps`, {
     metadata: { name: 'cilium-config' },
     data: { 'kube-proxy-replacement': 'true', 'default-lb-service-ipam': 'lbipam' },

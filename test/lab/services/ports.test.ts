@@ -227,7 +227,7 @@ for (const [kind, last] of [
   });
 }
 
-test('`service check` points a Service for TFTP or FTP to the guide', async () => {
+test('`service check` names the admitted ports, and the guide for TFTP or FTP', async () => {
   await expose('boot', vipsAt(206), { nodes: ['n2'], ports: [udp(69), tcp(21)] });
   for (const vip of vipsAt(206)) await cluster.holderOf(vip);
   const advice = async (name: string): Promise<string[]> => {
@@ -240,7 +240,7 @@ test('`service check` points a Service for TFTP or FTP to the guide', async () =
     String(await advice('boot')),
     /^skipped: TFTP and passive FTP .*guides\/services\.md$/,
   );
-  assert.deepEqual(await advice('early'), []);
+  assert.match(String(await advice('early')), /^ok: the VIP admits \d+\/(tcp|udp).* drops other/);
 });
 
 /** Serves one file by TFTP, from another port for each transfer, as the protocol prescribes. */

@@ -209,7 +209,7 @@ test('a lasting failure of every kube-proxy is a fault, also for a new leader', 
   await leader.run({ a: 'failing', b: 'failing', c: 'failing' }, STEADY_AFTER_MS + 3_000);
   leader.reelect();
   await leader.run({});
-  assert.match(leader.faults(), /rules of a may be outdated: its kube-proxy has stopped/);
+  assert.match(leader.faults(), /rules of a may be outdated: its service proxy has stopped/);
   for (const at of [0, 1, 2, 3, 4, 5]) assert.ok(leader.faults().includes(`10.0.0.20${at} (`));
   assert.equal(leader.statusOn('a')?.states.held, 6);
 });

@@ -77,6 +77,11 @@ export const backend = {
 } as const;
 
 export const local: LocalFacts = {
+  serviceVips: {
+    held: [],
+    problems: [],
+    serviceProxy: () => ({ kind: 'kube-proxy', hasCilium: false }),
+  },
   name: 'one',
   version: '1.0.0',
   eligibility: { eligible: true, reason: '' },

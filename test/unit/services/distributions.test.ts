@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Endpoint, V1EndpointSlice, V1Node, V1Service } from '@kubernetes/client-node';
+import { ciliumChecks } from '../../../src/cli/doctor/cilium.ts';
 import { conflictsWith, lbIpamCompetitors } from '../../../src/cli/kubernetes/competitors.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
@@ -12,6 +13,7 @@ import {
   summarizeCiliumAgent,
   summarizeCiliumConfig,
 } from '../../../src/services/controller/cilium.ts';
+import { ciliumReportOf } from '../../../src/services/controller/cilium-report.ts';
 import { runsServiceLb } from '../../../src/services/controller/node-args.ts';
 import type { ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { reconcile } from '../../../src/services/controller/reconcile.ts';
@@ -181,6 +183,10 @@ function ciliumOf(tag: string, data = {}, { day = 3, hostNetwork = true } = {}):
 const digest = `@sha256:${'1'.repeat(64)}`;
 const noDefault = { 'default-lb-service-ipam': 'none' };
 const hasVip = publishedBy('holdfast', vip);
+const withEgress = {
+  metadata: { annotations: { 'holdfast/egress': 'true' } },
+  spec: { externalTrafficPolicy: 'Local' },
+};
 
 test("a Service loses the control-plane VIP exactly where Cilium would drop the API's port", () => {
   for (const tag of [':v1.19.0', `:v1.20.3${digest}`]) {
@@ -224,17 +230,73 @@ test('in doubt about Cilium, a Service keeps the control-plane VIP but does not 
 });
 
 test('egress is off, with the reason, where Cilium would drop the replies', () => {
-  const service = {
-    metadata: { annotations: { 'holdfast/egress': 'true' } },
-    spec: { externalTrafficPolicy: 'Local' },
-  };
-  const { vips, problem } = run('a', service, { cilium: ciliumOf(':v1.19.0') });
+  const { vips, problem } = run('a', withEgress, { cilium: ciliumOf(':v1.19.0') });
   assert.deepEqual(
     vips.map(({ egress }) => egress),
     [undefined],
   );
   assert.match(problem, /^egress from 10.0.0.200 is off: replies would be lost, as Cilium drops/);
-  assert.ok(run('a', service, { cilium: ciliumOf(':v1.19.0', noDefault) }).vips[0]?.egress);
+  assert.ok(run('a', withEgress, { cilium: ciliumOf(':v1.19.0', noDefault) }).vips[0]?.egress);
+});
+
+const bpfMasquerade = { ...noDefault, 'enable-bpf-masquerade': 'true' };
+const legacyRouting = { ...bpfMasquerade, 'enable-host-legacy-routing': 'true' };
+const ipsec = { ...bpfMasquerade, 'enable-ipsec': 'true' };
+
+function egressUnder(cilium: CiliumView): string {
+  const { vips, problem } = run('a', withEgress, { cilium });
+  return `${vips[0]?.egress ? 'on' : 'off'}: ${problem}`;
+}
+
+test('egress is off exactly where Cilium uses eBPF host routing', () => {
+  const noMasquerade = { ...noDefault, 'enable-ipv4-masquerade': 'false', 'enable-ipv6': 'false' };
+  for (const data of [bpfMasquerade, noMasquerade, ipsec])
+    assert.match(egressUnder(ciliumOf(':v1.19.0', data)), /^off: .*bpf.hostLegacyRouting=true/);
+
+  const legacy = [
+    ciliumOf(':v1.19.0', noDefault),
+    ciliumOf(':v1.19.0', legacyRouting),
+    ciliumOf(':v1.19.0', { ...bpfMasquerade, 'kube-proxy-replacement': 'false' }),
+    ciliumOf(':v1.18.6', ipsec),
+  ];
+  for (const cilium of legacy) assert.doesNotMatch(egressUnder(cilium), /^off|Cilium/);
+});
+
+test("in doubt about Cilium's host routing, egress stays on with a warning", () => {
+  const notRestarted = ciliumOf(':v1.18.6', legacyRouting, { day: 1 });
+  assert.match(egressUnder(notRestarted), /^on: .*eBPF host routing.*rollout restart/);
+  assert.match(egressUnder(ciliumOf(':v1.16.0', bpfMasquerade)), /^on: .*hostLegacyRouting=true/);
+});
+
+function doctorRow(cilium: CiliumView | null | undefined, marks = true, hasEgress = false): string {
+  const connection = { loadBalancerClass: 'holdfast', isDefault: true };
+  const object = { ...withEgress, spec: { ...withEgress.spec, type: 'LoadBalancer' } };
+  const services = [hasEgress ? summarizeService(object, connection) : null].flatMap(
+    (it) => it ?? [],
+  );
+  const conditions = [{ type: 'NetworkUnavailable', status: 'False', reason: 'CiliumIsUp' }];
+  const nodes = cilium === undefined ? [] : [summarizeNode({ status: { conditions } })];
+  const report = ciliumReportOf({ cilium, nodes, services }, true);
+  const others = { avoids: true, steering: null, filteredKubelets: [], nodesWithoutMember: [] };
+  const value = { ...others, marks, ...(report && { cilium: report }) };
+  return ciliumChecks({ deadNodes: { value } })
+    .map((it) => `${it.status} ${it.message}: ${it.hint}`)
+    .join();
+}
+
+test("doctor has one row with Cilium's version, its mode and each value to change", () => {
+  const healthz = { 'kube-proxy-replacement-healthz-bind-address': '0.0.0.0:10256' };
+  const good = ciliumOf(':v1.19.2', { ...bpfMasquerade, ...healthz, 'routing-mode': 'native' });
+  assert.match(doctorRow(good), /^ok Cilium 1.19.2, in place of kube-proxy, native .* eBPF host/);
+  assert.match(doctorRow(good, false), /^warn .*--mark-dead-pods/);
+  assert.match(doctorRow(good, true, true), /^warn .*bpf.hostLegacyRouting=true/);
+  assert.match(
+    doctorRow(ciliumOf(':v1.19.2', { 'bpf-lb-acceleration': 'native' })),
+    /^warn .*vxlan.*legacy.*defaultLBServiceIPAM=none.*HealthzBindAddr=.*acceleration=disabled/,
+  );
+  assert.match(doctorRow(null), /^warn Cilium's settings are unknown.*kubernetes set/);
+  assert.equal(doctorRow(undefined), '');
+  assert.equal(doctorRow({ configs: [configWith()], agents: [] }), '');
 });
 
 test('LB-IPAM competes once it has a pool, and is named in a Service that it serves', () => {
