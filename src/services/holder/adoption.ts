@@ -238,7 +238,9 @@ export class Adoption {
       const others = state.members.filter(({ id }) => id !== this.#deps.selfId);
       const isConnected =
         all.some((it) => it.link === link && it.watch.heardRound >= round) ||
-        (await members.hearsAny(others, since, poolGateways(state, turns)).catch(() => false));
+        (await members.probes
+          .hearsAny(others, since, poolGateways(state, turns))
+          .catch(() => false));
       if (isConnected) await this.#resolve(link, turns);
     }
     this.#isProbing = false;
@@ -257,7 +259,7 @@ export class Adoption {
     // the list is reversed: each host starts with the member just ahead of it in the adoption
     // order, and the hosts do not all probe the same member.
     const ids = new Set(near.flatMap((it) => it.ahead.toReversed()));
-    await members.check([...ids].flatMap((id) => memberById(state, id) ?? []));
+    await members.probes.check([...ids].flatMap((id) => memberById(state, id) ?? []));
     const turns: Watched[] = [];
     for (const vip of silent) {
       const live = vip.ahead.filter((id) => members.macOf(id, 0) !== null);
@@ -272,7 +274,7 @@ export class Adoption {
     group: readonly Watched[],
     state: ClusterState,
   ): Promise<readonly Watched[]> {
-    const answers = await members.pingVips(
+    const answers = await members.probes.pingVips(
       group.flatMap(({ address, watch: { holder } }) => {
         const owner = state.services?.assignments.get(address)?.owner ?? '';
         const ownerMacs = owner === this.#deps.selfId ? [] : memberById(state, owner)?.macs;

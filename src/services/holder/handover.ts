@@ -471,10 +471,12 @@ export class ConnectionHandover {
         silentMs,
       );
       if (members.some(({ id }) => table.macOf(id, 0) === null)) {
-        await table.ruleOutStall(this.#state.members.filter(({ id }) => id !== this.#deps.selfId));
+        await table.probes.ruleOutStall(
+          this.#state.members.filter(({ id }) => id !== this.#deps.selfId),
+        );
       }
-      if (unknown.length === 0) await table.check(members);
-      else await table.probe(unknown);
+      if (unknown.length === 0) await table.probes.check(members);
+      else await table.probes.probe(unknown);
     }
     this.#resume(() => {
       this.#isProbing = false;

@@ -29,7 +29,7 @@ export function withOwnerPings({ selfId, link, state, membersOf }: OwnerPingsDep
       const owner = memberById(state(), state().services?.assignments.get(address)?.owner ?? '');
       return owner?.id === selfId ? [] : (owner?.macs.map((mac) => ({ address, mac })) ?? []);
     });
-    const pinged = [...((await membersOf(name)?.pingVips(targets)) ?? [])];
+    const pinged = [...((await membersOf(name)?.probes.pingVips(targets)) ?? [])];
     for (const [address, mac] of pinged) request.onAnswer?.(address, mac);
     const answers = new Map(pinged.map(([address, mac]) => [address, [mac]]));
     const silent = request.addresses.filter((address) => !answers.has(address));

@@ -1,6 +1,6 @@
 /**
  * What this host has heard from one other member on one link, and what it concludes from that.
- * link-members.ts sends the probes.
+ * member-probes.ts sends the probes.
  *
  * There are two kinds of evidence. A *beacon* is a broadcast that the member's agent sends five
  * times a second, on links with a spread VIP. A reply to a ping, or to an ARP or NDP *request*,
@@ -75,7 +75,7 @@ export class Peer {
   /**
    * The kind of probe that the member last answered; null if it has answered none. A missed ping
    * counts as silence only if the member is known to answer pings, or has never been heard. Set by
-   * LinkMembers, and never cleared.
+   * MemberProbes, and never cleared.
    */
   answers: 'ping' | 'request' | null = null;
   /**
@@ -106,7 +106,7 @@ export class Peer {
   /** When the member was last pinged. */
   probedAt = NEVER;
   /**
-   * Routine ARP or NDP requests to the member wait until then. LinkMembers sets this after each
+   * Routine ARP or NDP requests to the member wait until then. MemberProbes sets this after each
    * request. A beacon or a reply to a ping resets it, as does the return of any silent member.
    */
   nextRequestAt = NEVER;

@@ -121,7 +121,7 @@ export class SharedRounds {
 
   async #pingOtherCluster(link: Link, group: readonly [Entry, SharedClaim][]): Promise<void> {
     const vips = group.flatMap(([{ address }, { holder: mac }]) => (mac ? { address, mac } : []));
-    const answers = await this.#deps.membersOn(link).pingVips(vips);
+    const answers = await this.#deps.membersOn(link).probes.pingVips(vips);
     for (const [entry, claim] of group) {
       const mac = answers.get(entry.address);
       if (mac !== undefined && isWaiting(entry)) claim.hear(mac);

@@ -14,41 +14,27 @@
  *
  * A *pass* computes the plans of all VIPs again. A member is *gone* once it has not answered for so
  * long that its connections are reset (peer.ts).
+ *
+ * This file schedules the rounds and the passes. spread-vip.ts makes a plan, and spread-link.ts
+ * does the work of a round on one link.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices, type Work } from '../../base/slices.ts';
-import { maySearch, pathBetween, subjectOf } from '../../cluster/state/link-test.ts';
-import { lacksReadyNode } from '../../cluster/state/ready-nodes.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
-import { spreadNodes } from '../../cluster/state/spread.ts';
-import {
-  type ClusterState,
-  emptyState,
-  type Member,
-  memberById,
-} from '../../cluster/state/state.ts';
-import { hostIdOf } from '../../cluster/state/succession.ts';
+import { type ClusterState, emptyState, type Member } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { AnnounceLink, Link } from '../../vip/ports.ts';
-import type {
-  ConnectionCounts,
-  SpreadMarker,
-  SpreadPeer,
-  SpreadTable,
-} from '../../vip/responder.ts';
+import type { Link } from '../../vip/ports.ts';
+import type { ConnectionCounts, SpreadMarker } from '../../vip/responder.ts';
 import { untilAnsweredElsewhere } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
-import { RouteEpoch } from './route-epoch.ts';
+import { canServe, PASSIVE_ROUNDS, SpreadLink, type SpreadLinkDeps } from './spread-link.ts';
 import { SlotTables } from './spread-slots.ts';
+import { SpreadVip } from './spread-vip.ts';
 
 const ROUND_MS: Millis = 200;
-/**
- * After this many rounds without a beacon, the other members know that a host's beacons have ended.
- */
-const PASSIVE_ROUNDS = 2;
 /**
  * When a host's beacons end, the other members may have to probe it by ARP, and its replies count
  * against its switch port's ARP rate limit. So only this many members at the start of the member
@@ -61,11 +47,6 @@ const PROMPT_MEMBERS = 4;
  */
 const MAX_PREPARE_MS: Millis = 2_000;
 /**
- * A node that has just got its first pod of a Service gets no connections for this long. Its
- * kube-proxy may learn of the pod a second later than Holdfast does, and would drop them.
- */
-const WARM_UP_MS: Millis = 2_000;
-/**
  * The responder does not notice when a connection ends without a FIN or a reset. So at this
  * interval, the agent removes from the responder's table each connection that has been idle for a
  * whole interval, and that conntrack no longer has.
@@ -74,8 +55,7 @@ const IDLE_MS: Millis = 300_000;
 /** The responder is attached again this often, in case other software has removed it. */
 const ATTACH_EVERY_ROUNDS = 10;
 
-export interface SpreaderDeps {
-  readonly table: SpreadTable;
+export interface SpreaderDeps extends SpreadLinkDeps {
   readonly membersOn: (link: Link) => LinkMembers;
   readonly holds: (address: string) => boolean;
   readonly lacksGrant: () => boolean;
@@ -88,55 +68,13 @@ export interface SpreaderDeps {
    */
   readonly contain: (step: () => void) => void;
   readonly log: Logger;
-  readonly selfId: NodeId;
-  readonly link: AnnounceLink;
   /** A file that tells the next agent that this one was spreading, should this one be killed. */
   readonly marker?: SpreadMarker | undefined;
 }
 
-/** One of this host's links that has at least one spread VIP. */
-interface SpreadLink {
-  readonly members: LinkMembers;
-  /** The rounds that have ended on this link; no longer counted once `isSettled` is set. */
-  rounds: number;
-  /**
-   * Set for good once every other member has been heard or probed. No plan is made before that,
-   * because it would leave out members that simply have not been heard yet.
-   */
-  isSettled: boolean;
-  /** This host's beacon frame; null until the first beacon has been sent on this link. */
-  beacon: Uint8Array | null;
-  /** Caches {@link Spreader.#blockedMacs}. Reset to null whenever a VIP is updated. */
-  blockedMacs: ReadonlySet<string> | null;
-  /** The members' states as last written to the kernel, in JSON, to detect a change. */
-  published: string;
-  /** The MACs of the members that were written to the kernel as `gone`. */
-  goneMacs: readonly string[];
-}
-
-/** One spread VIP. */
 interface Entry {
+  readonly vip: SpreadVip;
   readonly peers: SpreadLink;
-  readonly startedAt: Millis;
-  /**
-   * Whether the responder has been told of the connections to the VIP that this host already had
-   * when spreading began. It needs them in order to keep their packets during a search. They are
-   * copied from conntrack once, while the field goes from `unknown` through `loading` to `known`.
-   */
-  existing: 'unknown' | 'loading' | 'known';
-  /** For each host with a pod, the time from which it may get connections; see `WARM_UP_MS`. */
-  warmAt: ReadonlyMap<NodeId, Millis>;
-  /**
-   * The plan as last written to the kernel, in JSON, to detect a change. Empty before the first.
-   */
-  plan: string;
-  /** Whether that plan sends connections to any other host. */
-  hasOtherNodes: boolean;
-  readonly routes: RouteEpoch;
-}
-
-function canServe({ joinsAs }: Member): boolean {
-  return joinsAs !== 'witness';
 }
 
 /**
@@ -144,8 +82,6 @@ function canServe({ joinsAs }: Member): boolean {
  *
  * - A VIP has a plan in the kernel only after the kernel has been given this host's existing
  *   connections to the VIP, or the attempt has failed.
- * - A plan always names at least one node for new connections. If no node with a pod is usable, the
- *   plan names this host.
  * - After {@link stop}, the kernel spreads no VIP.
  */
 export class Spreader {
@@ -168,7 +104,7 @@ export class Spreader {
   /**
    * When the plans must next be computed again; the first round that ends after this time starts a
    * pass. Each pass resets the time to infinity, or to when a node with a new pod may first get
-   * connections (`WARM_UP_MS`). 0 asks for a pass after the next round.
+   * connections (spread-vip.ts). 0 asks for a pass after the next round.
    */
   #updateAt: Millis = Number.POSITIVE_INFINITY;
   /** When idle connections are next compared with conntrack; 0 before the first round. */
@@ -200,17 +136,12 @@ export class Spreader {
   isReady(address: string): boolean {
     const entry = this.#entries.get(address);
     if (entry === undefined) return !this.#isUpdating || this.#vip(address) === undefined;
-    return entry.plan !== '' || this.#deps.clock.now() - entry.startedAt > MAX_PREPARE_MS;
+    return entry.vip.hasPlan() || this.#deps.clock.now() - entry.vip.startedAt > MAX_PREPARE_MS;
   }
 
-  /**
-   * Whether the member should get no new connections of this VIP, because it does not answer on the
-   * VIP's link or may be booting. False while this host has not probed all members yet.
-   */
+  /** {@link SpreadLink.isSilent} for the VIP's link. */
   isSilent(address: string, id: NodeId): boolean {
-    const peers = this.#entries.get(address)?.peers;
-    if (id === this.#deps.selfId || peers?.isSettled !== true) return false;
-    return peers.members.macOf(id) === null || peers.members.mayBeBooting(id);
+    return this.#entries.get(address)?.peers.isSilent(id) === true;
   }
 
   counts(): readonly (ConnectionCounts & { readonly address: string })[] {
@@ -227,7 +158,7 @@ export class Spreader {
     if (this.#entries.size === 0) return;
     this.#phase = 'leaving';
     const vips = [...this.#entries]
-      .filter(([, { hasOtherNodes }]) => hasOtherNodes)
+      .filter(([, { vip }]) => vip.hasOtherNodes)
       .map(([address, { peers }]) => ({ address, interface: peers.members.link.name }));
     await Promise.all([
       untilAnsweredElsewhere(this.#deps, vips),
@@ -286,97 +217,59 @@ export class Spreader {
     const members = this.#deps.membersOn(link);
     if (peers?.members !== members) {
       if (this.#links.size === 0) marker?.set(true);
-      peers = {
-        members,
-        rounds: 0,
-        isSettled: false,
-        beacon: null,
-        blockedMacs: null,
-        published: '',
-        goneMacs: [],
-      };
+      peers = new SpreadLink(this.#deps, members);
       this.#links.set(link.index, peers);
       this.#timer ??= clock.after(0, () => this.#round());
     }
     let entry = this.#entries.get(address);
     if (entry === undefined) {
       table.track(address, { index: link.index, mac: link.mac });
-      const warmAt = new Map(vip.spread?.nodes.map(({ id }) => [this.#hostOf(id), 0]));
-      const fixed = { peers, startedAt: clock.now(), routes: new RouteEpoch() };
-      entry = { ...fixed, warmAt, existing: 'unknown', plan: '', hasOtherNodes: false };
+      entry = { vip: new SpreadVip(this.#deps, vip, this.#state), peers };
+      peers.vips.add(entry.vip);
       this.#entries.set(address, entry);
     }
     // Do not wait for the other members before this, because the host's own connections pause until
     // the kernel has been told of them.
-    if (entry.existing === 'unknown') void this.#addExisting(address, entry);
+    if (entry.vip.existing === 'unknown') void this.#addExisting(entry.vip);
     if (!peers.isSettled) this.#updateAt = 0;
-    else if (entry.existing === 'known') this.#plan(vip, entry, link.mac);
+    else if (entry.vip.existing === 'known') this.#plan(vip, entry, link.mac);
   }
 
-  async #addExisting(address: string, entry: Entry): Promise<void> {
+  async #addExisting(vip: SpreadVip): Promise<void> {
+    const { address } = vip;
     const { table, log } = this.#deps;
-    entry.existing = 'loading';
+    vip.existing = 'loading';
     // If conntrack cannot be read, spreading goes on. Most of the existing connections are still
     // found, because their hash selects the same node as when they began.
     await table.addExisting(address).catch((error: unknown) => {
       log.warn('services.handover-failed', { address, reason: describeError(error) });
     });
-    entry.existing = 'known';
+    vip.existing = 'known';
     this.#resume(() => this.#updateVip(address));
   }
 
-  #plan(vip: Allocation, entry: Entry, ownMac: string): void {
-    const { clock, selfId, table } = this.#deps;
-    const now = clock.now();
-    const all = spreadNodes(this.#state, vip, (id) => this.isSilent(vip.address, id), selfId);
-    const hosts = all.map(({ id }) => this.#hostOf(id));
-    entry.warmAt = new Map(hosts.map((id) => [id, entry.warmAt.get(id) ?? now + WARM_UP_MS]));
-    for (const at of entry.warmAt.values()) {
-      if (at > now) this.#updateAt = Math.min(this.#updateAt, at);
-    }
-    const usable = all.filter(({ reason }) => reason === '');
-    const live = usable.filter(({ id }) => !this.#avoided.includes(id));
-    // If only a host's agent hangs, its pods serve, so that host is better than an avoided one.
-    const running = live.filter(({ id }) => !this.#hung.includes(id));
-    const warm = running.filter(({ id }) => (entry.warmAt.get(this.#hostOf(id)) ?? 0) <= now);
-    const nodes = [warm, running, live, usable].find((it) => it.length > 0) ?? [
-      { id: selfId, endpoints: 1 },
-    ];
-    const plan = {
-      epoch: entry.routes.at(this.#state.services?.assignments.get(vip.address)?.index ?? 0),
-      hasAffinity: vip.spread?.hasAffinity === true,
-      macs: nodes.map(({ id }) => entry.peers.members.macOf(id) ?? ownMac),
-    };
-    const text = JSON.stringify([plan, nodes.map(({ endpoints }) => endpoints)]);
-    if (text === entry.plan) return;
-    const slots = this.#slots.of(nodes.map((node) => ({ ...node, id: this.#hostOf(node.id) })));
-    table.setPlan(vip.address, { ...plan, slots });
-    entry.plan = text;
-    entry.hasOtherNodes = nodes.some(({ id }) => id !== selfId);
-  }
-
-  /**
-   * The ID that decides which new connections are hashed to a member. It is the first member ID
-   * that the member's host had, so that the hash selects the same host after the ID has changed.
-   *
-   * That matters when a speaker is promoted to a voter, which changes its ID and restarts its
-   * agent. A host without an agent keeps every packet that a search sends it. So if several hosts
-   * have no agent, a search cannot tell which of them has a connection, and the connection survives
-   * only if its hash still selects the right host.
-   */
-  #hostOf(id: NodeId): NodeId {
-    return hostIdOf(memberById(this.#state, id) ?? { id });
+  #plan(allocation: Allocation, { vip, peers }: Entry, ownMac: string): void {
+    const nextAt = vip.plan(allocation, {
+      state: this.#state,
+      slots: this.#slots,
+      isSilent: (id) => peers.isSilent(id),
+      macOf: (id) => peers.members.macOf(id) ?? ownMac,
+      avoidedIds: this.#avoided,
+      hungIds: this.#hung,
+    });
+    this.#updateAt = Math.min(this.#updateAt, nextAt);
   }
 
   #remove(address: string): void {
+    const entry = this.#entries.get(address);
+    entry?.peers.vips.delete(entry.vip);
     this.#entries.delete(address);
     this.#deps.table.untrack(address);
   }
 
   #closeUnusedLinks(): void {
-    const used = new Set([...this.#entries.values()].map(({ peers }) => peers));
     for (const [index, peers] of this.#links) {
-      if (used.has(peers)) continue;
+      if (peers.vips.size > 0) continue;
       this.#links.delete(index);
       this.#deps.table.setPeers(index, []);
       if (this.#links.size === 0) this.#deps.marker?.set(false);
@@ -396,15 +289,16 @@ export class Spreader {
     const links = [...this.#links];
     const probes = links.map(([index, peers]) => {
       if (checksProgram) table.attach(index);
-      this.#sendBeacon(peers);
+      if (this.#phase === 'running') peers.sendBeacon();
       peers.members.readBeacons(others, (mac) => table.beaconsFrom(index, mac));
-      return peers.members.check(others, isPrompt ? 0 : at * ROUND_MS);
+      return peers.members.probes.check(others, isPrompt ? 0 : at * ROUND_MS);
     });
     if (startedAt >= this.#expireAt) void this.#expire();
     void Promise.all(probes).then(() =>
       this.#resume(() => {
         const changed = links.filter(
-          ([index, peers]) => this.#links.get(index) === peers && this.#publish(peers, others),
+          ([index, peers]) =>
+            this.#links.get(index) === peers && peers.publish(this.#state, others),
         );
         this.#expireRoutes(others);
         const [avoided, hung] = [this.#deps.avoidedIds?.() ?? [], this.#hungIds(others)];
@@ -435,83 +329,11 @@ export class Spreader {
   #expireRoutes(others: readonly Member[]): void {
     const { holds, lacksGrant } = this.#deps;
     const adopters = lacksGrant() ? others.map(({ id }) => id) : [];
-    for (const [address, { peers, routes }] of this.#entries) {
+    for (const [address, { peers, vip }] of this.#entries) {
       const isHeld = holds(address);
       const unheard = isHeld ? adopters.filter((id) => peers.members.macOf(id) === null) : [];
-      if (routes.observe(isHeld, unheard)) this.#updateAt = 0;
+      if (vip.routes.observe(isHeld, unheard)) this.#updateAt = 0;
     }
-  }
-
-  /**
-   * Writes the other members' states to the kernel, after a round. Returns whether any has changed.
-   */
-  #publish(link: SpreadLink, others: readonly Member[]): boolean {
-    link.blockedMacs ??= this.#blockedMacs(link);
-    const blocked = link.blockedMacs;
-    const peers = link.members
-      .spreadPeers(others, (id) => lacksReadyNode(this.#state, id))
-      .map((peer): SpreadPeer => (blocked.has(peer.mac) ? { ...peer, state: 'unheard' } : peer));
-    const macs = others.map(({ id }) => link.members.macOf(id));
-    link.isSettled ||= ++link.rounds > PASSIVE_ROUNDS && !macs.includes(undefined);
-    const text = JSON.stringify([peers, macs.map(String)]);
-    if (text === link.published) return false;
-    link.published = text;
-    this.#deps.table.setPeers(link.members.link.index, peers);
-    this.#searchAfterReturn(link, peers);
-    return true;
-  }
-
-  /**
-   * Discards the link's cached routes when a member that was gone is back. That member may have
-   * rebooted and lost its connections. A cached route would deliver their packets to it regardless,
-   * whereas a search finds out that no member has them, and resets the clients.
-   */
-  #searchAfterReturn(link: SpreadLink, peers: readonly SpreadPeer[]): void {
-    const before = link.goneMacs;
-    link.goneMacs = peers.flatMap(({ mac, state }) => (state === 'gone' ? mac : []));
-    if (before.every((mac) => link.goneMacs.includes(mac))) return;
-    for (const entry of this.#entries.values()) if (entry.peers === link) entry.routes.expire();
-  }
-
-  /**
-   * The MACs of the members that this host cannot forward packets to, according to the link
-   * self-test, as behind an anti-spoofing filter. A search must skip them, because the network
-   * would drop the packet on its way there, and the client would hang.
-   */
-  #blockedMacs(link: SpreadLink): ReadonlySet<string> {
-    const vips = new Map<string, Allocation>();
-    for (const [address, { peers }] of this.#entries) {
-      const vip = peers === link ? this.#vip(address) : undefined;
-      if (vip !== undefined) vips.set(subjectOf(vip), vip);
-    }
-    const { paths, members } = this.#state;
-    const { selfId } = this.#deps;
-    const all = [...vips.values()];
-    // A member that is untested for one pool may serve another pool on the same link. So a member
-    // without a failed test is skipped only if no pool may search it.
-    const isBlocked = ({ id }: Member): boolean =>
-      all.some((vip) => !pathBetween(paths, vip, selfId, id).carriesEstablished) ||
-      (all.length > 0 && all.every((vip) => !maySearch(paths, vip, selfId, id)));
-    return new Set(
-      members
-        .filter(canServe)
-        .filter(isBlocked)
-        .flatMap(({ macs }) => macs),
-    );
-  }
-
-  /**
-   * A beacon invites other holders to search this host. So the first beacon waits until all VIPs of
-   * the link have a plan. Before that, the responder does not know this host's own connections, and
-   * would deny having them.
-   */
-  #sendBeacon(peers: SpreadLink): void {
-    const { name, mac } = peers.members.link;
-    if (this.#phase !== 'running' || mac === null) return;
-    const isPending = (entry: Entry): boolean => entry.peers === peers && entry.plan === '';
-    if (peers.beacon === null && [...this.#entries.values()].some(isPending)) return;
-    peers.beacon ??= this.#deps.table.beacon(mac);
-    this.#deps.link.send(name, peers.beacon);
   }
 
   async #expire(): Promise<void> {

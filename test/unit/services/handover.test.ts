@@ -45,7 +45,7 @@ function begin(macOf: () => string | undefined) {
       macOf,
       connectionsMacOf: () => macOf() ?? presumedMac,
       presumeSilent: () => undefined,
-      probe: () => new Promise(() => undefined),
+      probes: { probe: () => new Promise(() => undefined) },
     }),
     clock: {
       now: () => 0,
