@@ -10,10 +10,11 @@
  *
  * Each measurement is saved immediately, so an interrupted benchmark resumes.
  */
+
 import { writeFileSync } from 'node:fs';
 import { quantile } from '../test/lab/harness/gaps.ts';
+import { latestRelease } from '../test/lab/harness/released-build.ts';
 import { duration, table } from '../test/lab/harness/story.ts';
-import { latestRelease } from '../test/packages/released.ts';
 import { isBrief, noteHeadlines, sharesOf } from './brief.ts';
 import {
   type Contender,

@@ -1,4 +1,5 @@
 /** The areas of the test suite, and the explicit list that `make test` runs. */
+
 import { olderKubernetes } from './kubernetes/binaries.ts';
 import {
   FIRST_KEEP_SEED,
@@ -144,7 +145,7 @@ export const core: Suite = {
     'lab/bgp/sessions',
     'lab/failover/default-timing',
     'lab/failover/failover',
-    'lab/membership/upgrade-from-releases',
+    'lab/membership/rolling-upgrade',
     'lab/observability/verdict',
     'lab/services/cilium',
     'lab/services/continuity',
@@ -160,8 +161,7 @@ export const core: Suite = {
     ],
     'setup/npm': ['npm 10 builds'],
     'kubernetes/kubeadm': ['the recipe gives', 'survive a transfer', 'kubectl expose gets a VIP'],
-    // The newest release, and one with an earlier state format.
-    'lab/membership/upgrade-from-releases': ['from 0.12.0', 'from 0.6.0'],
+    'lab/membership/rolling-upgrade': ['under client traffic'],
   },
 };
 

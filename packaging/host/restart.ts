@@ -51,7 +51,7 @@ function prepareStop(): string | null {
     }
     if (status.self.role !== 'leader') return null;
     if (performance.now() >= deadline) return lastRefusal;
-    // Before 0.9.0, a turn ends with its leader, so the successor must give it again.
+    // The next round asks the successor to confirm the turn.
     const moved = transfer(status);
     if (moved.status === 0)
       console.log(`holdfast: ${moved.stdout.trim()}; restarting this host's agent`);

@@ -76,7 +76,7 @@ export const deb: Format = async (source, target) => {
     control(version, architecture, Number.parseInt(stdout, 10)),
   );
   await writeFile(join(root, 'DEBIAN/conffiles'), `${ufwProfile}\n`);
-  for (const name of ['postinst', 'prerm', 'postrm']) {
+  for (const name of ['preinst', 'postinst', 'prerm', 'postrm']) {
     await cp(join(here, name), join(root, 'DEBIAN', name));
     await chmod(join(root, 'DEBIAN', name), 0o755);
   }
@@ -96,6 +96,7 @@ export const rpm: Format = async (source, target) => {
   const defines = {
     _topdir: top,
     staged,
+    preinst: join(here, 'preinst'),
     release_version: version,
     _binary_payload: quick ? 'w1.gzdio' : 'w6.xzdio',
   };

@@ -37,6 +37,8 @@ cp -a %{staged}/. %{buildroot}
 /usr/share/doc/holdfast
 /usr/share/man/man8/holdfast.8.gz
 
+%pre -f %{preinst}
+
 %post
 /usr/lib/holdfast/package/install --restart
 

@@ -1,4 +1,5 @@
 /** The chart archive and image of `make release` on kubeadm, upgraded from the last release. */
+
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
@@ -9,8 +10,8 @@ import { version } from '../../src/config/version.ts';
 import { projectedTokenMark } from '../../src/services/controller/account.ts';
 import { monotonicMs, until } from '../lab/harness/clock.ts';
 import { CALLER_PORT } from '../lab/harness/partner.ts';
+import { latestRelease } from '../lab/harness/released-build.ts';
 import { architecture } from '../packages/debian.ts';
-import { latestRelease } from '../packages/released.ts';
 import { EgressPod } from './egress-pod.ts';
 import { pool } from './exposed-pods.ts';
 import { HelmRelease, secondsSince } from './helm-release.ts';

@@ -1,8 +1,9 @@
 /** Packs the current build and two releases for the tests in this directory. */
+import { latestRelease, tooOldRelease } from '../lab/harness/released-build.ts';
 import { makePackages } from './debian.ts';
-import { firstRelease, latestRelease, packReleased } from './released.ts';
+import { packReleased } from './released.ts';
 
 process.umask(0o022);
 await makePackages();
-await packReleased(firstRelease);
+await packReleased(tooOldRelease);
 await packReleased(latestRelease);

@@ -1,4 +1,4 @@
-/** The first and the latest release, each in a package as it would be today. */
+/** A released version in a package as it would be today. */
 import { cpSync } from 'node:fs';
 import { mkdtempDisposable } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -7,11 +7,8 @@ import { stop } from 'esbuild';
 import { bundle } from '../../packaging/bundle.ts';
 import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
-import { buildRelease, type Release, releases } from '../lab/harness/released-build.ts';
+import { buildRelease, type Release } from '../lab/harness/released-build.ts';
 import { architecture, packages } from './debian.ts';
-
-export const firstRelease: Release = releases[0];
-export const latestRelease: Release = releases.at(-1) ?? firstRelease;
 
 /** Where its .deb is. */
 export function packagesOf({ version }: Release): string {

@@ -1,4 +1,5 @@
 /** All hosts install a package at the same time, as with Ansible or unattended upgrades. */
+
 import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';
 import { ApiServer, apiServerPort } from '../lab/harness/api-server.ts';
@@ -7,9 +8,10 @@ import { patienceMs, until } from '../lab/harness/clock.ts';
 import type { InitResult } from '../lab/harness/cluster.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
+import { latestRelease } from '../lab/harness/released-build.ts';
 import { clientGap, Traffic } from '../lab/harness/traffic.ts';
 import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
-import { latestRelease, packagesOf } from './released.ts';
+import { packagesOf } from './released.ts';
 
 const STREAMS = 12;
 

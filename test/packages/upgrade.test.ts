@@ -1,7 +1,8 @@
 /**
- * From the first release's package to today's, host by host, with the data that it had written: the
- * address stays, and nothing is lost.
+ * From the latest release's package to today's, host by host, with the data that it had written:
+ * the address stays, and nothing is lost. An older cluster must first upgrade to that release.
  */
+
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { release } from '../../packaging/release.ts';
@@ -10,8 +11,9 @@ import type { Booted } from '../lab/harness/booted.ts';
 import type { InitResult } from '../lab/harness/cluster.ts';
 import { createLab, type Lab } from '../lab/harness/lab.ts';
 import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
+import { latestRelease, tooOldRelease } from '../lab/harness/released-build.ts';
 import { bootAll, holderAmong, packages, statusOn } from './debian.ts';
-import { firstRelease, packagesOf } from './released.ts';
+import { packagesOf } from './released.ts';
 
 let lab: Lab;
 let hosts: readonly Booted[];
@@ -22,7 +24,7 @@ before(async () => {
   hosts = await bootAll(lab);
   await ApiServer.startAll(lab.hosts);
   observer = await Observer.start(lab);
-  await Promise.all(hosts.map((host) => host.sh(`dpkg -i ${packagesOf(firstRelease)}/*.deb`)));
+  await Promise.all(hosts.map((host) => host.sh(`dpkg -i ${packagesOf(tooOldRelease)}/*.deb`)));
 });
 after(() => lab?.close());
 
@@ -39,7 +41,7 @@ async function written(host: Booted): Promise<Written> {
   return { spec, tokens: await host.json(['holdfast', 'token', 'list']), members: names };
 }
 
-test('a rolling upgrade from the previous release keeps all state', async () => {
+test(`a running cluster of ${tooOldRelease.version} is refused, and keeps its files`, async () => {
   const [first, ...others] = hosts as [Booted, ...Booted[]];
   const init = (await first.json(['holdfast', 'init', '--vip', lab.vip])) as InitResult;
   await first.sh('systemctl enable --now holdfast');
@@ -51,14 +53,28 @@ test('a rolling upgrade from the previous release keeps all state', async () => 
   await holderAmong(hosts, 3);
   await first.sh('holdfast token create --description "for the fourth host" --ttl 48h');
   await first.sh(`holdfast frontend add registry --port 5000 --member-port ${apiServerPort}`);
+  const refusal = await first.sh(`! dpkg -i ${packages}/holdfast_*.deb 2>&1`);
+  assert.match(refusal, /nothing was upgraded.*to 0\.13\.0 first/s);
+  assert.ok((await first.sh('holdfast version')).includes(tooOldRelease.version));
+  await holderAmong(hosts, 3);
+});
+
+test('a rolling upgrade from the previous release keeps all state', async () => {
+  const [first] = hosts as [Booted];
+  for (const host of hosts) {
+    // Here that package has today's scripts too, which refuse while an old agent runs.
+    await host.sh(`systemctl stop holdfast && dpkg -i ${packagesOf(latestRelease)}/*.deb`);
+    await host.sh('systemctl start holdfast');
+    await holderAmong(hosts, 3);
+  }
   const before = await written(first);
   const former = (await statusOn(first)).members.map(({ version }) => version);
-  assert.ok(!former.includes(release.version), former.join());
+  assert.deepEqual([...new Set(former)], [latestRelease.version]);
 
   const last = lab.hosts.findIndex(({ name }) => name === observer.holder(lab.vip));
   const holder = hosts[last] as Booted;
   for (const host of [...hosts.filter((each) => each !== holder), holder]) {
-    const said = await host.sh(`apt-get install -y ${packages}/holdfast_*.deb 2>&1`);
+    const said = await host.sh(`apt-get install -y --reinstall ${packages}/holdfast_*.deb 2>&1`);
     assert.match(said, /Unpacking holdfast \(\S+\) over \(/);
     await holderAmong(hosts, 3);
   }

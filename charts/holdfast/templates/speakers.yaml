@@ -54,15 +54,13 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/component: speaker
-  annotations:
-    holdfast.io/takes-turns: "true"
 spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: holdfast
       app.kubernetes.io/component: speaker
   minReadySeconds: 10
-  updateStrategy: {{ toJson (or (dig "speakers" "updateStrategy" (dict) $values) (ternary (fromJson `{"rollingUpdate":{"maxUnavailable":"25%","maxSurge":0}}`) (fromJson `{"rollingUpdate":{"maxUnavailable":1,"maxSurge":0}}`) (not (and (lookup "apps/v1" "DaemonSet" .Release.Namespace "holdfast-speaker") (not (dig "metadata" "annotations" "holdfast.io/takes-turns" "" (lookup "apps/v1" "DaemonSet" .Release.Namespace "holdfast-speaker"))))))) }}
+  updateStrategy: {{ toJson (or (dig "speakers" "updateStrategy" (dict) $values) (fromJson `{"rollingUpdate":{"maxUnavailable":"25%","maxSurge":0}}`)) }}
   template:
     metadata:
       labels: {{ toJson (mergeOverwrite (deepCopy (dig "podLabels" (dict) $values)) (fromJson `{"app.kubernetes.io/name":"holdfast","app.kubernetes.io/component":"speaker"}`)) }}

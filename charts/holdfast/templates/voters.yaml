@@ -193,8 +193,6 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/component: voter
-  annotations:
-    holdfast.io/takes-turns: "true"
 spec:
   selector:
     matchLabels:

@@ -28,7 +28,6 @@ import {
   differs,
   json,
   labelPart,
-  lacksAnnotation,
   merged,
   namespace,
   not,
@@ -48,14 +47,6 @@ const agentConfig = value('agentConfig');
 export const agentConfigKey = 'holdfast.io/agent-config';
 const agentConfigDirectory = '/run/settings';
 
-const takesTurnsKey = 'holdfast.io/takes-turns';
-/**
- * Whether this upgrade replaces speaker pods of Holdfast 0.4.0, which shows in their DaemonSet's
- * lack of the annotation above. Newer pods take turns to stop, so a rollout may ask several of them
- * to stop at once. The pods of 0.4.0 do not, so the rollout must replace them one at a time, or
- * connections would break.
- */
-const replacesOldPods = lacksAnnotation('holdfast-speaker', takesTurnsKey);
 const PRE_STOP_SECONDS = 120;
 const STOP_SECONDS = 20;
 
@@ -239,13 +230,11 @@ function daemonSet(role: Role, flags: readonly unknown[]): object {
     dict({ [agentConfigKey]: json(agentConfig) }),
   );
   const podLabels = merged(value('podLabels'), labelsOf(role));
-  const singly = rollingUpdate(1);
-  const strategy =
-    role === 'voter' ? singly : choose(replacesOldPods, singly, rollingUpdate('25%'));
+  const strategy = rollingUpdate(role === 'voter' ? 1 : '25%');
   return {
     apiVersion: 'apps/v1',
     kind: 'DaemonSet',
-    metadata: { ...metadataOf(role), annotations: { [takesTurnsKey]: 'true' } },
+    metadata: metadataOf(role),
     spec: {
       selector: { matchLabels: labelsOf(role) },
       minReadySeconds: 10,

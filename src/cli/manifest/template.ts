@@ -55,16 +55,6 @@ export const namespace = new Expression('.Release.Namespace', (release) => relea
 export const appVersion = new Expression('.Chart.AppVersion', () => version);
 
 /**
- * Whether the cluster has this DaemonSet, but without the annotation. False wherever the
- * chart is rendered without a cluster.
- */
-export function lacksAnnotation(daemonSet: string, key: string): Expression {
-  const found = `(lookup "apps/v1" "DaemonSet" .Release.Namespace "${daemonSet}")`;
-  const annotation = `(dig "metadata" "annotations" "${key}" "" ${found})`;
-  return new Expression(`(and ${found} (not ${annotation}))`, () => false);
-}
-
-/**
  * Whether the cluster runs Cilium. Either sign can be missing: Cilium's API appears only when its
  * operator has started, and Argo CD tells Helm the cluster's APIs but lets it look up no object.
  * False wherever the chart is rendered without a cluster.

@@ -1,6 +1,6 @@
 /**
  * Hosts that are short of CPU: the fallback from real-time priority, the back-off of `timing: auto`
- * next to a member of the oldest release, and the flapping alarm. SIGSTOP stands in for a scheduler
+ * next to a member of the latest release, and the flapping alarm. SIGSTOP stands in for a scheduler
  * that does not run the agents, so that the test puts no load on the machine.
  */
 import assert from 'node:assert/strict';
@@ -12,15 +12,15 @@ import { asUnit } from '../harness/as-unit.ts';
 import { lasting, until } from '../harness/clock.ts';
 import { moveTo } from '../harness/hand-over.ts';
 import { type Host, launcher } from '../harness/host.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
+import { buildRelease, latestRelease } from '../harness/released-build.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
 import { untilHealthy, untilStatus, untilWarning } from '../harness/service.ts';
 import { changeSpec } from '../harness/spec.ts';
 
 const scenario = scenarios({
-  program: await buildRelease(releases[0]),
+  program: await buildRelease(latestRelease),
   async prepare({ lab, cluster }) {
-    // First, so that n3 does not lead: the old release refuses a drain right after its election.
+    // n3 keeps the old release, and must not lead.
     await lab.host('n1').must(['member', 'drain', 'n3']);
     for (const host of lab.hosts.slice(0, 2)) {
       host.program = launcher;

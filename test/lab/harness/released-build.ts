@@ -28,6 +28,11 @@ export const releases = [
   { commit: '7b7242b8', version: '0.13.0', format: 12 },
 ] as const satisfies readonly Release[];
 
+/** The release from which a running cluster upgrades. */
+export const latestRelease: Release = releases.at(-1) ?? releases[0];
+/** The last release whose running members cannot work with today's version. */
+export const tooOldRelease: Release = releases.findLast(({ format }) => format < 12) ?? releases[0];
+
 const cache = join(root, '.cache/released');
 
 /** False in a shallow clone or a source archive. */

@@ -1,6 +1,7 @@
 /**
  * No switch port carries more than 15 ARP or NDP packets in a second, with eight spread VIPs per
- * family on four members, a real API server, kube-proxy and a client. The cluster starts on 0.5.0.
+ * family on four members, a real API server, kube-proxy and a client. The cluster starts on the
+ * latest release.
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -11,7 +12,7 @@ import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { Networks } from '../harness/networks.ts';
 import { PortCounter } from '../harness/port-counter.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
+import { buildRelease, latestRelease } from '../harness/released-build.ts';
 import { Sampler } from '../harness/sampler.ts';
 import { untilStatus } from '../harness/service.ts';
 import { SpreadCluster } from '../harness/spread-cluster.ts';
@@ -31,7 +32,7 @@ let current: string;
 before(async () => {
   lab = await createLab({ hosts: 4, ipv6: true });
   current = lab.host('n1').program;
-  const released = await buildRelease(releases[4]);
+  const released = await buildRelease(latestRelease);
   for (const host of lab.hosts) host.program = released;
   cluster = await SpreadCluster.form(lab);
   [client, counter] = await Promise.all([Sampler.start(lab.client), PortCounter.start(lab)]);
@@ -70,7 +71,7 @@ async function restartAll(traffic: ServiceTraffic): Promise<void> {
   }
 }
 
-test('connections survive the upgrade from 0.5.0', async () => {
+test('connections survive the upgrade from the latest release', async () => {
   await using traffic = await startTraffic();
   await restartAll(traffic);
   await client.untilNodes(web, 'n2,n3,n4');

@@ -3,6 +3,7 @@
  * `--apiserver-count=3`, as with Kubespray, so it serves a new CRD only after 5 s. The DaemonSet
  * controller is real. No container runs, so the test marks the pods as ready.
  */
+
 import assert from 'node:assert/strict';
 import { globSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -200,6 +201,18 @@ test('starting over with Helm 4 and a newer chart works, although Helm 3 owns th
   await startOver('helm', checkouts.current);
   await shell(firstPrinted('docs/guides/upgrade.md', /^helm show crds/m));
   assert.notDeepEqual(await schemas(), older);
+});
+
+test('an upgrade of pods older than 0.11.0 is refused, and names the step between', async () => {
+  await installWith('helm3', checkouts.older);
+  const upgrade =
+    'helm upgrade holdfast charts/holdfast -n holdfast-system --reset-then-reuse-values';
+  const installed = await daemonSet('voter');
+  assert.match(await shell(`! ${upgrade} 2>&1`, 'helm3'), /runs 0\.7\.0.* of 0\.13\.0 first/);
+  assert.deepEqual((await daemonSet('voter')).spec, installed.spec);
+
+  await shell(`${upgrade} --wait --set image.tag=0.13.0`, 'helm3', checkouts.older);
+  assert.match(await shell(upgrade, 'helm3'), /STATUS: deployed/);
 });
 
 test('an installation over the CRDs of another version fails as the guide says', async () => {

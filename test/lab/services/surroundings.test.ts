@@ -14,7 +14,7 @@ import { type Host, launcher } from '../harness/host.ts';
 import { addNode, startKubeProxy } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
+import { buildRelease, latestRelease } from '../harness/released-build.ts';
 
 const services = '/api/v1/namespaces/default/services';
 const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
@@ -27,7 +27,7 @@ let released: string;
 let [n1, n2, n3] = [] as unknown as [Host, Host, Host];
 
 before(async () => {
-  released = await buildRelease(releases[11]);
+  released = await buildRelease(latestRelease);
   lab = await createLab({ hosts: 4, ipv6: true });
   [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
   n3.program = released;

@@ -1,0 +1,206 @@
+/**
+ * A rolling upgrade under client traffic from a real build of the latest release. The VIP moves
+ * between versions in both directions while the wire observer checks for a second holder. The
+ * cluster has Service VIPs and a speaker.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { CreatedToken } from '../../../src/cluster/operations.ts';
+import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
+import { relaying, statusOf, withAgentOf } from '../harness/agent-view.ts';
+import { until } from '../harness/clock.ts';
+import { type Cluster, steadyTiming } from '../harness/cluster.ts';
+import { handsOver, moveTo } from '../harness/hand-over.ts';
+import { type Host, launcher } from '../harness/host.ts';
+import { type Lab, logTails } from '../harness/lab.ts';
+import { assertNeverTwo, Observer } from '../harness/observer.ts';
+import { buildRelease, latestRelease, tooOldRelease } from '../harness/released-build.ts';
+import { Scene } from '../harness/scene.ts';
+import { formSeeded, scan } from '../harness/seeded-services.ts';
+import { untilHealthy, untilServedBy } from '../harness/service.ts';
+import { perFailure } from '../harness/traffic.ts';
+import { Writes } from './membership-writes.ts';
+
+const members = ['n1', 'n2', 'n3'];
+const serviceVips = ['10.77.0.161', '10.77.0.162', '10.77.0.163', '10.77.0.164'];
+
+const hasOlderFormat = latestRelease.format < FORMAT_VERSION;
+
+/** Three voters, and n4 as a speaker. */
+async function formWithServices(lab: Lab): Promise<Cluster> {
+  const addresses = ['10.77.0.160/29'];
+  const pool = { name: 'main', addresses, interface: null, namespaces: [], autoAssign: true };
+  const allocations = serviceVips.map((address) => ({
+    address,
+    pool: pool.name,
+    services: [{ key: `shop/${address}`, uid: address, ports: [{ protocol: 'tcp', port: 80 }] }],
+    sharingKey: '',
+    localMembers: null,
+  }));
+  const seed = { timing: steadyTiming, pools: [pool], allocations, balances: true };
+  const cluster = await formSeeded(lab, seed, lab.hosts.slice(1, 3));
+  const [voter, speaker] = [lab.host('n1'), lab.host('n4')];
+  const created = await voter.json(['token', 'create', '--role', 'speaker']);
+  const { token, caHash } = created as CreatedToken;
+  await speaker.must([
+    'join',
+    voter.address,
+    '--token',
+    token,
+    '--ca-hash',
+    caHash,
+    '--name',
+    'n4',
+  ]);
+  await speaker.startAgent();
+  return cluster;
+}
+
+/** Waits until one host answers for each Service VIP, and the speaker for at least one. */
+async function untilSpeakerHolds(lab: Lab): Promise<void> {
+  let holders: string[] = [];
+  await until(
+    async () => {
+      holders = [...(await scan(lab, serviceVips)).values()];
+      // Only the old version spreads VIPs by itself, and it does not know this request.
+      for (const host of holders.includes('n4') ? [] : lab.hosts.slice(0, 3)) {
+        await withAgentOf(host, (agent) => agent.rebalanceServices({ dryRun: false })).catch(
+          () => undefined,
+        );
+      }
+      return holders.includes('n4') && holders.every((name) => /^n\d$/.test(name));
+    },
+    { everyMs: 500, what: 'the speaker to hold a Service VIP', saw: () => holders },
+  );
+}
+
+async function upgrade({ cluster }: Scene, host: Host, program = launcher): Promise<void> {
+  await host.stopAgent();
+  host.program = program;
+  await host.startAgent();
+  await cluster.settled();
+  await untilHealthy(cluster.hosts);
+}
+
+async function rollingUpgrade(scene: Scene): Promise<void> {
+  const { cluster, lab } = scene;
+  const speaker = lab.host('n4');
+  const voters = { lab: { ...lab, hosts: cluster.hosts } };
+  await relaying(voters);
+  await untilHealthy(cluster.hosts);
+  const holder = await scene.holder();
+  const [first, second] = cluster.hosts.filter((host) => host !== holder) as [Host, Host];
+  await using traffic = await scene.traffic({ everyMs: 20, streams: 6 });
+  await using writes = Writes.start(cluster);
+
+  const upgradeFollower = async (host: Host): Promise<void> => {
+    const before = await traffic.report();
+    const { term } = (await statusOf(holder)).cluster;
+    await upgrade(scene, host);
+    await untilServedBy(traffic, members);
+    const { failures, streamEnds } = await traffic.report();
+    const failed = failures.filter(({ started }) => started > before.until);
+    assert.deepEqual(failed, [], `connections failed while ${host.name} was upgraded`);
+    assert.equal((await statusOf(holder)).cluster.term, term);
+    if (host === first) assert.deepEqual(streamEnds, []);
+  };
+
+  await upgradeFollower(first);
+  await untilSpeakerHolds(lab);
+  await handsOver(holder, () => moveTo(first));
+  await untilServedBy(traffic, members);
+  // An old speaker gets grants from a new leader, and then a new speaker from an old leader.
+  await untilSpeakerHolds(lab);
+  await handsOver(first, () => moveTo(holder));
+  await untilServedBy(traffic, members);
+  await upgrade(scene, speaker);
+  await upgradeFollower(second);
+  await untilSpeakerHolds(lab);
+  await handsOver(holder, () => upgrade(scene, holder));
+  await relaying(voters);
+  await untilServedBy(traffic, members);
+  await writes.stop();
+
+  const report = await traffic.stop();
+  assert.deepEqual(report.streamEnds, [], 'long-lived connections must survive with relay');
+  // A SYN sent during a handover is retransmitted, and then served.
+  const errors = [...perFailure(report)].filter(([reason]) => reason !== 'lost');
+  assert.deepEqual(errors, []);
+}
+
+async function withScene(
+  options: Parameters<typeof Scene.create>[0],
+  run: (scene: Scene) => Promise<void>,
+): Promise<void> {
+  const scene = await Scene.create(options);
+  try {
+    await run(scene);
+    assertNeverTwo(await scene.observer.report(scene.lab.vip));
+  } catch (error) {
+    throw new Error(`${String(error)}\n${logTails(scene.lab)}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+/** Once every member supports the new format, a host with the old program cannot join. */
+async function assertOldHostIsRefused(scene: Scene): Promise<void> {
+  const { lab, cluster } = scene;
+  const { stderr } = await lab.client.cli(cluster.joinArgs(lab.client, await scene.holder()));
+  const refusal = `uses format ${FORMAT_VERSION}; this version supports ${latestRelease.format}`;
+  assert.match(stderr, new RegExp(refusal));
+}
+
+test(`rolling upgrade from ${latestRelease.version} under client traffic`, async () => {
+  const program = await buildRelease(latestRelease);
+  await withScene({ program, hosts: 4, form: formWithServices }, async (scene) => {
+    const { lab, cluster } = scene;
+    assert.equal((await cluster.status()).self.version, latestRelease.version);
+    const serviceObserver = await Observer.start(lab, serviceVips, 20);
+    await rollingUpgrade(scene);
+
+    await (await scene.holder()).killAgent();
+    await cluster.settled();
+    await using traffic = await scene.traffic({ everyMs: 20 });
+    await untilServedBy(traffic, members);
+    if (hasOlderFormat) await assertOldHostIsRefused(scene);
+    await untilSpeakerHolds(lab);
+    for (const vip of serviceVips) assertNeverTwo(await serviceObserver.report(vip));
+  });
+});
+
+test(`an unfinished upgrade goes back to ${latestRelease.version}`, async () => {
+  const program = await buildRelease(latestRelease);
+  await withScene({ program, hosts: 4, form: formWithServices }, async (scene) => {
+    const { lab, cluster } = scene;
+    const spec = await lab.host('n1').json(['get', 'spec']);
+    await using traffic = await scene.traffic({ everyMs: 20 });
+    // The speaker keeps the old release, and so the cluster keeps the old format.
+    for (const host of cluster.hosts) await upgrade(scene, host);
+    for (const host of cluster.hosts) await upgrade(scene, host, program);
+    await untilServedBy(traffic, members);
+    await untilSpeakerHolds(lab);
+    assert.deepEqual(await lab.host('n1').json(['get', 'spec']), spec);
+  });
+});
+
+test(`members of ${tooOldRelease.version} stop under a new leader, and lose no data`, async () => {
+  await withScene({ program: await buildRelease(tooOldRelease) }, async (scene) => {
+    const { cluster } = scene;
+    const holder = await scene.holder();
+    const upgraded = cluster.hosts.find((host) => host !== holder) as Host;
+    const old = cluster.hosts.filter((host) => host !== upgraded);
+    await upgrade(scene, upgraded);
+    await moveTo(upgraded);
+    await upgraded.must(['token', 'create', '--description', 'by the new leader']);
+    for (const host of old) {
+      await until(() => !host.agentRuns, { what: `${host.name} to exit` });
+      assert.match(host.agentLog, /has format version 12, but this version supports 11/);
+    }
+
+    for (const host of old) host.program = launcher;
+    await Promise.all(old.map((host) => host.startAgent()));
+    await cluster.settled();
+    assert.match(await holder.must(['token', 'list']), /by the new leader/);
+  });
+});
