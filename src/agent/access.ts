@@ -5,7 +5,7 @@
  */
 import { OperatingError } from '../base/errors.ts';
 import { roleOf } from '../cluster/permissions.ts';
-import { type ClusterState, clusterSupports, memberById } from '../cluster/state/state.ts';
+import { type ClusterState, memberById } from '../cluster/state/state.ts';
 import { missingCapabilities } from '../linux/process/capabilities.ts';
 import { groupId, inGroup, peerCredentials, socketDescriptor } from '../linux/process/peer-cred.ts';
 import type { LocalPeerOf } from '../rpc/admin/local-server.ts';
@@ -21,7 +21,7 @@ export function membershipOf(state: ClusterState, id: string): MembershipStatus 
     return { kind: 'member', name, publicKeyHash, role: roleOf(member) };
   }
   if (state.removedIds.includes(id)) return { kind: 'removed' };
-  return { kind: 'unknown', needsEndorsement: clusterSupports(state, 'endorsements') };
+  return { kind: 'unknown' };
 }
 
 /**

@@ -8,7 +8,6 @@ import { hostOf, hostPort } from '../base/ip.ts';
 import { sameData } from '../base/same-data.ts';
 import { atOnce, mapping, type Work } from '../base/slices.ts';
 import type { Eligibility, NodeId } from '../raft/types.ts';
-import { supports } from './features.ts';
 import { effectiveHealthCheck, isKubernetesApi } from './spec/defaults.ts';
 import type {
   FrontendSpec,
@@ -247,8 +246,6 @@ export function relayProblem(frontend: FrontendSpec, state: ClusterState): strin
     const kind = member?.role === 'speaker' ? 'a speaker' : 'not a member';
     return `${nonMember.address} is ${kind}`;
   }
-  const older = members.find((member) => !supports(member.formatVersion, 'relay'));
-  if (older !== undefined) return `${older.name} runs an older version`;
   // The relay's kernel program is attached to only one NIC of each member. A member with several
   // NICs on the VIPs' networks may reply through another, so `auto` does not choose the relay then.
   const several = members.find((member) => relayMacs(member).length > 1);

@@ -98,8 +98,8 @@ export interface AdmitResult {
    * the leader runs an older version.
    */
   readonly awaitsFirstServer?: boolean;
-  /** The state format that every member supports; absent from an older leader. */
-  readonly formatVersion?: number;
+  /** The state format that every member supports. */
+  readonly formatVersion: number;
 }
 
 export interface AdmittedPeer {

@@ -7,7 +7,13 @@ import { formatDuration } from './spec/duration.ts';
 import { ownerConflict, ownerRefusal, resourcesOf, withResources } from './spec/ownership.ts';
 import type { ParsedDocument } from './spec/parse.ts';
 import type { Spec } from './spec/spec.ts';
-import { type ClusterState, clusterFormatVersion, type Member, memberById } from './state/state.ts';
+import {
+  type ClusterState,
+  clusterFormatVersion,
+  type Member,
+  memberById,
+  OLDEST_WRITTEN_FORMAT,
+} from './state/state.ts';
 import { tokenUse } from './state/tokens.ts';
 
 const YEAR_MS = 366 * 24 * 3600 * 1000;
@@ -41,12 +47,11 @@ export function checkReport(state: ClusterState, report: SelfReport): void {
     throw badRequest("the member's version, certificate expiry or MAC addresses are malformed");
   }
   // The cluster's state format is the lowest that any member reports. Lowering it restricts the
-  // commands that the leader may propose, and can turn off the check that a peer's key is vouched
-  // for by the member that admitted it. So a member may report a format below the cluster's only if
-  // its role allows it to change the cluster anyway.
+  // commands that the leader may propose. So a member may report a format below the cluster's only
+  // if its role allows it to change the cluster anyway.
   const member = memberById(state, report.nodeId);
   const mayLower = member !== undefined && mayCall(roleOf(member), 'change');
-  checkVersion(formatVersion, mayLower ? 1 : clusterFormatVersion(state));
+  checkVersion(formatVersion, mayLower ? OLDEST_WRITTEN_FORMAT : clusterFormatVersion(state));
 }
 
 /** @throws OperatingError `version-too-old` */

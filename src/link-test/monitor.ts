@@ -10,7 +10,7 @@ import { sameData } from '../base/same-data.ts';
 import type { LinkTestOperations } from '../cluster/link-test.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { faultOf, type LinkPaths, type PathFault, resultOf } from '../cluster/state/link-test.ts';
-import { type ClusterState, clusterSupports } from '../cluster/state/state.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
 import { describeFaults } from '../cluster/status/link-test.ts';
 import type { NodeId, Term } from '../raft/types.ts';
 import { runExchange } from './exchange.ts';
@@ -83,7 +83,7 @@ export class PathMonitor {
     const { state, term, ownTermApplied } = this.#deps.node.view();
     const before = this.#seen;
     if (before?.state === state && before.term === term && ownTermApplied) return;
-    if (!ownTermApplied || !clusterSupports(state, 'link-test')) {
+    if (!ownTermApplied) {
       this.#resign();
       return;
     }

@@ -282,7 +282,6 @@ export class Rpc {
     // A removed member may stay connected for as long as Raft still lists it as a peer. That grace
     // period lets the member learn of its removal.
     if (membership.kind === 'removed') return this.#peers.has(peer.nodeId);
-    if (membership.needsEndorsement !== true) return true;
     return isEndorsedByVoter(peer, this.#tls.clusterId, this.#options.membershipOf);
   }
 

@@ -7,7 +7,7 @@ import { explainRollback } from '../../clone-check/rollback.ts';
 import { defaultHoldDown } from '../../cluster/membership/preferred-host.ts';
 import { SelfReporter } from '../../cluster/membership/self-report.ts';
 import type { SelfReport } from '../../cluster/operations.ts';
-import { type ClusterState, clusterSupports, FORMAT_VERSION } from '../../cluster/state/state.ts';
+import { type ClusterState, FORMAT_VERSION } from '../../cluster/state/state.ts';
 import { storedPasswordPath } from '../../config/bgp-password.ts';
 import { version } from '../../config/version.ts';
 import { AddressBook } from '../../dns/address-book.ts';
@@ -204,7 +204,6 @@ function ownMacs(c: Components): Pick<SelfReport, 'macs' | 'poolMacs'> {
   const ofLinks = forVips.union(new Set(c.member.serviceVips.macs()));
   const ofPorts = links.flatMap(({ mac, portMacs }) => (ofLinks.has(mac ?? '') && portMacs) || []);
   const macs = [...ofLinks.union(new Set(ofPorts))].sort();
-  if (!clusterSupports(c.node.view().state, 'pool-macs')) return { macs };
   // `poolMacs` lists the MACs that the `relay` data path must not use. A host on which the `nft`
   // program does not work cannot take part in that data path, so it lists all of its MACs there.
   // The other members then relay nothing to it, and treat connections that it opens like those of

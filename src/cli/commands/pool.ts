@@ -1,7 +1,6 @@
 /** `holdfast pool add|list|remove|release`: the addresses for Services of type LoadBalancer. */
 
 import { Option } from 'commander';
-import { errorCode } from '../../base/errors.ts';
 import { nowhere } from '../../base/interface-selector.ts';
 import { abridged, count } from '../../base/words.ts';
 import {
@@ -145,17 +144,8 @@ export const registerPool: Register = (program, context, done) => {
             ...aggregationFrom(options),
           }),
         };
-        const add = (defaults: Pick<PoolSpec, 'onQuorumLoss'>): Promise<unknown> =>
-          editSpec(context, options, (spec) => withPeers(addPool(wanted, defaults)(spec), peers));
-        try {
-          await add({ onQuorumLoss: 'keep' });
-        } catch (error) {
-          if (errorCode(error) !== 'version-too-low' || options.onQuorumLoss) throw error;
-          await add({});
-          context.terminal.err(
-            'warning: some members are too old for `onQuorumLoss: keep`; set it after upgrading them\n',
-          );
-        }
+        const add = addPool(wanted, { onQuorumLoss: 'keep' });
+        await editSpec(context, options, (spec) => withPeers(add(spec), peers));
         await warnOfPool(context, wanted);
         return 0;
       }),

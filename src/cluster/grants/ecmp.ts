@@ -13,7 +13,7 @@ import { type Announcement, peersOf, usesEcmp } from '../spec/routing.ts';
 import { isLeaving } from '../state/kubernetes.ts';
 import { type Allocation, noServices } from '../state/services.ts';
 import { recordedStates, treatment } from '../state/serving.ts';
-import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
+import { type ClusterState, memberById } from '../state/state.ts';
 
 /** Returns a test of whether a member is a next hop of a VIP. Being the owner plays no part. */
 export function nextHopRule(state: ClusterState): (id: NodeId, vip: Allocation) => boolean {
@@ -78,8 +78,8 @@ export function hasKeptRoutes(id: NodeId, state: ClusterState): boolean {
  * There are no reports for an ECMP pool that also uses ARP. In such a pool the owner answers ARP,
  * and must not lose the VIP merely because a BGP session is down.
  */
-export function isRankedPool(state: ClusterState, { announce, ecmp, arp }: Announcement): boolean {
-  return announce === 'bgp' && (!ecmp || (!arp && clusterSupports(state, 'unrouted-vips')));
+export function isRankedPool({ announce, ecmp, arp }: Announcement): boolean {
+  return announce === 'bgp' && (!ecmp || !arp);
 }
 
 /**

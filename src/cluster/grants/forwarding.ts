@@ -14,7 +14,7 @@ import {
   type ImpairedMember,
   noServices,
 } from '../state/services.ts';
-import { type ClusterState, clusterSupports } from '../state/state.ts';
+import type { ClusterState } from '../state/state.ts';
 import { nextHopRule } from './ecmp.ts';
 import type { Host } from './host.ts';
 import { outrankedIds } from './placement.ts';
@@ -81,8 +81,7 @@ export function nextForwarding(
     // would announce those VIPs again as soon as the healthier members failed too.
     const isAvoided = fault !== null && (before?.isAvoided === true || outranked.has(id));
     const hasLasted = stability === 'steady' || (before?.fault === fault && !before.isRecent);
-    const isRecent =
-      fault === 'proxy-failing' && !hasLasted && clusterSupports(state, 'recent-faults');
+    const isRecent = fault === 'proxy-failing' && !hasLasted;
     impaired.push({ id, fault, unserved: [...unserved], isAvoided, ...(isRecent && { isRecent }) });
   }
   const lists = { standingBy: recorded.standingBy, ...recorded.egressFaults };
@@ -97,12 +96,12 @@ export function nextForwarding(
   const standingBy = owned('standingBy');
   const egressFaults = { bypassed: owned('bypassed'), untranslated: owned('untranslated') };
   const hasEgressFault = egressFaults.bypassed.length + egressFaults.untranslated.length > 0;
-  const unrouted = clusterSupports(state, 'unrouted-vips') ? unroutedVips(state, hosts) : [];
+  const unrouted = unroutedVips(state, hosts);
   const next = {
     proxySeenBy: seesProxy || hasSeenProxy(state) ? (state.kubernetes?.id ?? '') : '',
     impaired,
-    ...(standingBy.length > 0 && clusterSupports(state, 'shared-pools') && { standingBy }),
-    ...(hasEgressFault && clusterSupports(state, 'egress-faults') && { egressFaults }),
+    ...(standingBy.length > 0 && { standingBy }),
+    ...(hasEgressFault && { egressFaults }),
     ...(unattendedIds.length > 0 && { unattendedIds }),
     ...(unrouted.length > 0 && { unrouted }),
   };

@@ -24,7 +24,7 @@ import { revocationTime } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { votes } from '../state/roles.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
-import { type ClusterState, clusterSupports, memberById } from '../state/state.ts';
+import { type ClusterState, memberById } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import { AutoRebalance } from './auto-rebalance.ts';
 import { faultOf, hasSeenProxy, nextForwarding } from './forwarding.ts';
@@ -259,7 +259,7 @@ export class Grantor {
     const { assignments } = state.services ?? noServices;
     const ownerOf = (address: string): NodeId => assignments.get(address)?.owner ?? '';
     const addresses = revoke.filter((address) => memberById(state, ownerOf(address)) !== undefined);
-    if (addresses.length === 0 || !clusterSupports(state, 'planned-moves')) return {};
+    if (addresses.length === 0) return {};
     const haveFailed = addresses.map((address) => !hosts.has(ownerOf(address)));
     const nowWallMs = revocationTime(this.#deps.clock.wallNow(), haveFailed);
     return { planned: { addresses, nowWallMs } };
@@ -366,9 +366,7 @@ export class Grantor {
     const seesProxy = ledger.anyProxyIs(['starting', 'ready'], atMs);
     const soleIds = this.#unattended.ids(state, hosts, atMs);
     const unattended = [...new Set([...soleIds, ...this.#standIns.restartingIds()])];
-    const forwarding = !clusterSupports(state, 'forwarding-faults')
-      ? null
-      : nextForwarding(state, hosts, seesProxy, unattended);
+    const forwarding = nextForwarding(state, hosts, seesProxy, unattended);
     if (
       steps.revoke.length + steps.assign.length === 0 &&
       !steps.renewed &&

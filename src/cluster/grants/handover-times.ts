@@ -17,7 +17,7 @@ import {
 } from '../state/former-owners.ts';
 import { lacksReadyNode } from '../state/ready-nodes.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
-import { type ClusterState, clusterSupports } from '../state/state.ts';
+import type { ClusterState } from '../state/state.ts';
 import type { Host } from './host.ts';
 
 /**
@@ -35,7 +35,7 @@ export function handoverTimes(
   nowWallMs: number,
 ): Pick<PlaceVips, 'renewed'> {
   const { formerOwners } = state.services ?? noServices;
-  if (formerOwners === undefined || !clusterSupports(state, 'handover-renewal')) return {};
+  if (formerOwners === undefined) return {};
   const reported = (listOf: (host: Host) => readonly string[] | undefined): Renewal[] =>
     [...hosts].flatMap(([id, host]) => listOf(host)?.map((address) => ({ address, id })) ?? []);
   const hung = state.members

@@ -13,7 +13,7 @@ import { idleHeartbeatMs } from '../../raft/config.ts';
 import type { Millis, Timing } from '../../raft/types.ts';
 import { hasLargeSpec } from '../standby/need.ts';
 import { DEFAULT_GRANT_MS } from '../state/services.ts';
-import { type ClusterState, clusterSupports } from '../state/state.ts';
+import type { ClusterState } from '../state/state.ts';
 import { leaseMs } from '../timing/timing.ts';
 
 /**
@@ -42,11 +42,11 @@ export function isShortGrant(grantMs: Millis): boolean {
  * Whether a new leader may shorten its wait for the grants of the previous leader. A leader makes
  * each short grant end within one grant length of its last contact with the quorum (rule G7 in
  * docs/design/grants.md). The new leader can then count from that contact, and not from its own
- * election. Older versions do not follow the rule, so all members must be new enough.
+ * election.
  */
 export function hasShortGrants(state: ClusterState): boolean {
   const { grantMs = DEFAULT_GRANT_MS } = state.services ?? {};
-  return isShortGrant(grantMs) && clusterSupports(state, 'short-grants');
+  return isShortGrant(grantMs);
 }
 
 /**
@@ -56,7 +56,7 @@ export function hasShortGrants(state: ClusterState): boolean {
 export function mayShortenGrants(state: ClusterState): boolean {
   const isLarge =
     (state.services?.allocations.size ?? 0) > MANY_SERVICE_VIPS || hasLargeSpec(state);
-  return !isLarge && clusterSupports(state, 'short-grants');
+  return !isLarge;
 }
 
 export function grantLengthMs({ promiseMs }: Timing, mayBeShort = false): Millis {

@@ -94,9 +94,7 @@ export class StandIns {
       const pool = pools.get(vip.pool);
       if (pool === undefined || !isEligible(id, vip)) return false;
       const announces = (it: Host): boolean =>
-        isRankedPool(state, pool)
-          ? rankOf(it, vip).asSuccessor < UNROUTED
-          : it.stability === 'steady';
+        isRankedPool(pool) ? rankOf(it, vip).asSuccessor < UNROUTED : it.stability === 'steady';
       if (!pool.ecmp) {
         // A successor needs BGP sessions as good as the stand-in's. Otherwise placement would move
         // the VIP straight back.
@@ -121,7 +119,7 @@ export class StandIns {
       // sessions too, so the route counts as lost only if the possible stand-in, `host`, still has
       // a session.
       const hasLostRoute = (other: NodeId): boolean =>
-        isRankedPool(state, pool) && announces(host) && hasFastBfd(state, other, pool);
+        isRankedPool(pool) && announces(host) && hasFastBfd(state, other, pool);
       const isAwaited = ([other, absence]: readonly [NodeId, Absence]): boolean => {
         const isGone =
           isNodeDead(state, other) && (absence.keptPools !== null || hasLostRoute(other));

@@ -10,7 +10,7 @@
 import type { Millis, NodeId } from '../../raft/types.ts';
 import { noServices } from '../state/services.ts';
 import { SOLE_MS, soleHolders } from '../state/sole-vips.ts';
-import { type ClusterState, clusterSupports } from '../state/state.ts';
+import type { ClusterState } from '../state/state.ts';
 import { allVips, type Host, responderFailed } from './host.ts';
 
 export class Unattended {
@@ -48,7 +48,7 @@ export class Unattended {
     this.#since = new Map(absent.map((id) => [id, this.#since.get(id) ?? now]));
     const recent = absent.filter((id) => now - (this.#since.get(id) ?? now) < SOLE_MS);
     this.#expiresAt = Math.min(...recent.map((id) => this.#since.get(id) ?? now)) + SOLE_MS;
-    if (recent.length === 0 || !clusterSupports(state, 'unattended-vips')) return [];
+    if (recent.length === 0) return [];
     const holderOf = soleHolders(state);
     const owners = new Set<NodeId>();
     allocations.forEach((vip, address) => {

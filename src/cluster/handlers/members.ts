@@ -1,10 +1,7 @@
 /** What members request about themselves: an update of their record, and a certificate. */
 
 import { OperatingError } from '../../base/errors.ts';
-import { isHostName } from '../../base/host-name.ts';
 import type { NodeId } from '../../raft/types.ts';
-import { hostOf } from '../assign.ts';
-import { supports } from '../features.ts';
 import { addressProblem, refuseVipAsAddress } from '../membership/admission.ts';
 import { isSameHost, refuseForeignHost } from '../membership/member-hosts.ts';
 import type { SelfReport } from '../operations.ts';
@@ -31,12 +28,6 @@ export async function recordReport(ports: ControlPorts, report: SelfReport): Pro
     throw badReport(`${duplicate.name} has the address ${address} already`);
   if (known && !isSameHost(known.address, address))
     refuseForeignHost(known.joinsAs, address, others);
-  if (known?.joinsAs === 'voter' && known.address !== address && isHostName(hostOf(address))) {
-    const older = stateOf(ports).members.find(
-      (each) => each !== known && !supports(each.formatVersion, 'dns-names'),
-    );
-    if (older !== undefined) throw badReport(`upgrade ${older.name} before using DNS names`);
-  }
   await ports.node.propose({
     type: 'update-member',
     id,

@@ -11,12 +11,10 @@ import { wouldLoseQuorum } from '../refusals.ts';
 import { badRequest, checkVersion, versionPattern } from '../requests.ts';
 import { memberConflict } from '../state/apply.ts';
 import type { AddMember } from '../state/command.ts';
-import { commandFormat } from '../state/command-format.ts';
 import { votes, withoutSpeakers } from '../state/roles.ts';
 import {
   type ClusterState,
   clusterFormatVersion,
-  clusterSupports,
   type Member,
   memberByName,
 } from '../state/state.ts';
@@ -72,9 +70,7 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
   // Raft command then records that the old and the new member are the same host, so that the
   // connections through that host are kept during the change.
   const staysOnHost =
-    replaced?.joinsAs === 'speaker' &&
-    isSameHost(replaced.address, request.address) &&
-    clusterSupports(view.state, 'same-host-rejoin');
+    replaced?.joinsAs === 'speaker' && isSameHost(replaced.address, request.address);
 
   const joiner: AddMember = {
     type: 'add-member',
@@ -89,19 +85,9 @@ export async function admit(ports: AdmissionPorts, request: AdmitRequest): Promi
     tokenId: token.id,
     nowWallMs: clock.wallNow(),
     ...(replaced === null ? {} : { replaces: replaced.id }),
-    ...(staysOnHost && { isSameHost: true }),
-    ...(staysOnHost && clusterSupports(view.state, 'host-ids') && { hostId: hostIdOf(replaced) }),
+    ...(staysOnHost && { isSameHost: true, hostId: hostIdOf(replaced) }),
   };
   await freeCapacity(node, request, joiner);
-  if (replaced !== null && commandFormat(joiner) > clusterFormatVersion(view.state)) {
-    // At least one member, possibly the one being replaced, runs a release that does not know the
-    // single Raft command for a replacement. So the removal and the addition are proposed
-    // separately.
-    await node.propose({ type: 'remove-member', id: replaced.id }, ADMIT_TIMEOUT_MS);
-    const { replaces: _, ...alone } = joiner;
-    const { changed } = await node.propose(alone, ADMIT_TIMEOUT_MS);
-    return answer(ports, request, { changed, publicKeyHash });
-  }
   // If a member already has this public key, the join may be a retry of one that has succeeded. The
   // command is proposed even then, because that is decided only when the command is applied from
   // the Raft log.

@@ -3,7 +3,7 @@ import type { Millis } from '../../base/clock.ts';
 import type { PeerStatus, RaftStatus } from '../../raft/rawnode.ts';
 import type { Eligibility, NodeId } from '../../raft/types.ts';
 import { defaultMemberRepair } from '../spec/member-repair.ts';
-import { type ClusterState, clusterSupports, type Member, memberById } from '../state/state.ts';
+import { type ClusterState, type Member, memberById } from '../state/state.ts';
 
 /** A larger number of voters would slow down every commit without making a control plane safer. */
 export const MAX_VOTERS = 5;
@@ -44,11 +44,11 @@ export function learnersToPromote(status: RaftStatus, state: ClusterState): read
 
 /**
  * How long a voter must be unreachable before the leader replaces it (repair.ts). Null while that
- * repair is turned off, or while a member's version is too old to understand a demotion.
+ * repair is turned off.
  */
 export function repairDelayMs(state: ClusterState): Millis | null {
   const { enabled, delayMs } = state.spec.memberRepair ?? defaultMemberRepair;
-  return enabled && clusterSupports(state, 'member-repair') ? delayMs : null;
+  return enabled ? delayMs : null;
 }
 
 export function mayHold(member: Member | undefined): boolean {

@@ -1,5 +1,5 @@
 /** The credentials of a health check: a client certificate, a bearer token, or both. */
-import type { CredentialsSpec, Spec } from './spec.ts';
+import type { CredentialsSpec } from './spec.ts';
 
 export const credentialFields = ['certFile', 'keyFile', 'tokenFile'] as const;
 
@@ -10,14 +10,6 @@ export function credentialsOf(check: Draft): CredentialsSpec {
   return Object.fromEntries(
     credentialFields.flatMap((key) => (check[key] ? [[key, check[key]]] : [])),
   );
-}
-
-/**
- * Whether any health check has credentials. Such a spec needs support from every member, because an
- * older member would drop those fields and probe anonymously.
- */
-export function usesCredentials({ frontends }: Spec): boolean {
-  return frontends.some(({ healthCheck }) => credentialFields.some((key) => healthCheck[key]));
 }
 
 export function credentialProblems(path: string, check: Draft, isVerified: boolean): string[] {

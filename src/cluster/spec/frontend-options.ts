@@ -6,18 +6,6 @@ import type { FrontendSpec, HealthCheckSpec, Spec } from './spec.ts';
 const MAX_ALLOWED_SOURCES_IN_TOTAL = 4_096;
 
 /**
- * Whether the frontend uses a field of state format 7, which older versions would silently ignore.
- */
-export function usesFormat7Options(frontend: FrontendSpec): boolean {
-  const { proxyProtocol, allowedSources, healthCheck, backends } = frontend;
-  return (
-    [proxyProtocol, allowedSources, healthCheck.port].some((each) => each !== undefined) ||
-    backends.allBackups === true ||
-    backends.static.some(({ backup }) => backup === true)
-  );
-}
-
-/**
  * Whether this is an ordinary HTTPS check without TLS settings. Such a check has no credentials
  * either, because credentials require a CA.
  */
@@ -94,10 +82,6 @@ export function tooManySources(frontends: readonly (FrontendDraft | null)[]): st
  */
 export function isOpenToMembers({ protocol, allowedSources }: FrontendSpec): boolean {
   return protocol === 'tcp' && allowedSources === undefined;
-}
-
-export function usesCheckHost({ healthCheck }: FrontendSpec): boolean {
-  return healthCheck.host !== undefined;
 }
 
 /**

@@ -1,5 +1,4 @@
 /** The address ranges of pools: parsing, membership and enumeration. */
-import { autoInterface } from '../../base/interface-selector.ts';
 import { formatIp, type IpFamily, parseIp } from '../../base/ip.ts';
 import type { Announcement } from './routing.ts';
 import type { PoolSpec } from './spec.ts';
@@ -217,17 +216,11 @@ export function isAggregated({ aggregationLength, aggregationLengthV6 }: Announc
 }
 
 /**
- * The pool fields that were added in state format 9 or later, each with the format that it needs.
- * Released versions apply the same rules, so the rows of a released format must not change.
+ * The pool fields that the previous release lacks, each with the state format that it needs.
  */
-const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) => boolean])[] = [
-  [9, (it) => (it.spread ?? it.probe ?? it.shared ?? it.preferredNodeSelectors) !== undefined],
-  [10, (it) => (it.rebalance ?? it.interfaces) !== undefined],
-  [10, (it) => it.interface === autoInterface || isAggregated(it)],
-  [11, (it) => it.egress !== undefined || it.gateway !== undefined],
-];
+const laterFields: readonly (readonly [format: number, uses: (pool: PoolSpec) => boolean])[] = [];
 
-/** The state format that a pool's fields need; 0 if it has none newer than format 8. */
+/** The state format that a pool's fields need; 0 if every member understands them. */
 export function poolFormat(pool: PoolSpec): number {
   return Math.max(0, ...laterFields.map(([format, uses]) => (uses(pool) ? format : 0)));
 }

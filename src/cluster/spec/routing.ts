@@ -145,14 +145,6 @@ export function familiesField(names: readonly FamilyName[] = []): Pick<BgpPeerSp
   return families.length === 1 ? { families } : {};
 }
 
-export function usesFormat8Peers({ bgp }: RoutingSpec): boolean {
-  return bgp?.peers.some((it) => it.families || peerInterface(it.address) !== null) ?? false;
-}
-
-export function peerNeedsFormat10(peer: BgpPeerSpec): boolean {
-  return peer.nodeSelectors !== undefined;
-}
-
 export const holdTimeRangeMs = [3_000, 3_600_000] as const;
 /**
  * A placeholder in {@link Announcement.peers} that stands for all peers that Kubernetes does not

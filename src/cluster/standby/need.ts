@@ -4,7 +4,6 @@
  */
 
 import { STANDBY_FROM_ITEMS } from '../../base/thresholds.ts';
-import { supports } from '../features.ts';
 import { mayUseStandby, roleOf } from '../permissions.ts';
 import { votes } from '../state/roles.ts';
 import type { ClusterState, Member } from '../state/state.ts';
@@ -30,9 +29,7 @@ export function hasLargeSpec({ spec, members }: ClusterState, otherItems = 0): b
 }
 
 export function standbyPeers(members: readonly Member[], selfId: string): readonly Member[] {
-  // Members of older versions are left out, because they would log each connection from a standby
-  // thread as a failed handshake.
-  return members
-    .filter((member) => member.id !== selfId && votes(member) && mayUseStandby(roleOf(member)))
-    .filter(({ formatVersion }) => supports(formatVersion, 'standby-thread'));
+  return members.filter(
+    (member) => member.id !== selfId && votes(member) && mayUseStandby(roleOf(member)),
+  );
 }

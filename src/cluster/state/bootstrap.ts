@@ -66,9 +66,7 @@ export function joinerSnapshot(admitted: AdmitResult): Snapshot {
       priority: 0,
       draining: false,
       version: '',
-      // An older leader does not send the cluster's state format. The other members may be even
-      // older than that leader, so the lowest format is assumed.
-      formatVersion: admitted.formatVersion ?? 1,
+      formatVersion: admitted.formatVersion,
       certExpires: '',
       macs: [],
       joinedIndex: 0,

@@ -111,10 +111,6 @@ export interface ControllerFindings {
   readonly ipvsSeenBy?: string;
 }
 
-export function hasNodeFindings(findings: ControllerFindings | undefined): boolean {
-  return (findings?.deadEndpoints ?? findings?.noMemberIsNode) !== undefined;
-}
-
 const none: FindingList = { count: 0, first: [] };
 
 export const noFindings: ControllerFindings = {

@@ -319,22 +319,6 @@ export interface PlaceVips {
   readonly probes?: ProbeFindings;
 }
 
-/** Whether the command has a field of state format 8. */
-export function hasFormat8Field(command: SetAllocations | PlaceVips): boolean {
-  if (command.type === 'place-vips') return (command.forwarding ?? command.planned) !== undefined;
-  const isInPut = command.put.some(
-    (it) => (it.healthCheckPort ?? it.selectedMembers) !== undefined,
-  );
-  return isInPut || command.notReadyIds !== undefined;
-}
-
-/** Whether the command has a field of state format 9 that placement uses. */
-export function hasPlacementField(command: SetAllocations | PlaceVips): boolean {
-  if (command.type === 'place-vips')
-    return (command.renewed ?? command.forwarding?.standingBy) !== undefined;
-  return command.put.some((it) => (it.nodeScores ?? it.isIdle ?? it.isMovable) !== undefined);
-}
-
 export function withAllocations(services: ServiceState, command: SetAllocations): ServiceState {
   const allocations = new Map(services.allocations);
   for (const address of command.remove) allocations.delete(address);

@@ -17,6 +17,13 @@ import type { ServiceState } from './services.ts';
  */
 export const FORMAT_VERSION = 13;
 
+/**
+ * This version reads data of every format, but labels all that it writes with at least this one. A
+ * member that supports only an older format would drop the fields that it does not know, and its
+ * state would silently diverge. The label makes it exit instead.
+ */
+export const OLDEST_WRITTEN_FORMAT = 12;
+
 /** The most members apart from speakers. This is enough for any one control plane. */
 export const MAX_MEMBERS = 16;
 /** In addition to {@link MAX_MEMBERS}. */
@@ -145,12 +152,17 @@ export function memberByName(state: ClusterState, name: string): Member | undefi
   return state.members.find((member) => member.name === name);
 }
 
-/** The state format that the cluster may use, which is the newest that all members understand. */
+/**
+ * The state format that the cluster may use, which is the newest that all members understand. Data
+ * of an old release still lists its members with their old formats, until each reports its new one.
+ * Those reports are commands too, so the result is never below {@link OLDEST_WRITTEN_FORMAT}.
+ */
 export function clusterFormatVersion(state: ClusterState): number {
-  return state.members.reduce(
+  const common = state.members.reduce(
     (lowest, member) => Math.min(lowest, member.formatVersion),
     FORMAT_VERSION,
   );
+  return Math.max(common, OLDEST_WRITTEN_FORMAT);
 }
 
 export function clusterSupports(state: ClusterState, feature: Feature): boolean {

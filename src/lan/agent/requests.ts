@@ -2,7 +2,7 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { type DhcpRequest, type LanRequests, noLan } from '../../cluster/state/lan.ts';
 import { isServiceVip, noServices } from '../../cluster/state/services.ts';
-import { type ClusterState, clusterSupports } from '../../cluster/state/state.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
 
 /**
  * Returns the DHCP leases and port mappings that the spec's VIPs and the Services need.
@@ -19,12 +19,9 @@ export function wantedBy(state: ClusterState, ofServices: LanRequests | null): L
     return dhcp === undefined ? [] : [{ ...request, clientId: dhcp.clientId }];
   });
   const vipIds = new Set(ofVips.map(({ clientId }) => clientId.toLowerCase()));
-  const sendsNames = clusterSupports(state, 'dhcp-hostnames');
   const ofPools = requests.leases
     .filter(({ pool, clientId }) => pools.get(pool)?.dhcp && !vipIds.has(clientId))
-    .map(({ hostname, ...request }) =>
-      hostname && sendsNames ? { ...request, hostname } : request,
-    );
+    .map(({ hostname, ...request }) => (hostname ? { ...request, hostname } : request));
   return {
     leases: [...ofVips, ...ofPools],
     mappings: requests.mappings.filter(

@@ -25,7 +25,7 @@ import {
   usesRouting,
 } from '../../cluster/spec/routing.ts';
 import type { PoolSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
-import { type ClusterState, clusterSupports, memberById } from '../../cluster/state/state.ts';
+import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { PoolRank } from '../../raft/message.ts';
 import type { RouteRank } from '../../raft/types.ts';
@@ -183,10 +183,8 @@ export class Routing {
     if (sessions.length === 0) return `this host has no BGP peer${peers ? ' of this pool' : ''}`;
     if (sessions.some(({ families }) => families.includes(family))) return null;
     // A session that is merely down is reported to the leader through the host's rank, and not as a
-    // problem. But leaders of older versions ignore ranks. So while any member runs such a version,
-    // the missing session is reported as a problem after all.
-    const isRanked = clusterSupports(this.#deps.view().state, 'route-ranks');
-    if (isRanked && this.#sessionRanks.awaitsSession(family, wanted)) return null;
+    // problem.
+    if (this.#sessionRanks.awaitsSession(family, wanted)) return null;
     return `no BGP session for IPv${family} is established (see \`holdfast bgp status\`)`;
   }
 
@@ -361,7 +359,7 @@ export class Routing {
     const controlPlane = onePerFamily(vips.filter(isRanked).map(({ address }) => address))
       .map(([family]) => this.#sessionRanks.rank(family, now, this.#sessionsWith([specPeers])))
       .reduce(addRanks, bestRank);
-    const ranked = pools.filter((pool) => isRankedPool(state, pool));
+    const ranked = pools.filter(isRankedPool);
     const poolRanks = ranked.flatMap(({ name, addresses, ecmp, peers: only }) =>
       onePerFamily(addresses).map(([family, range]) => ({
         subject: rankSubject(name, range),

@@ -27,7 +27,6 @@ export function toJoinReply(result: AdmitResult): JoinReply {
     ...result,
     caKey: result.caKey ?? undefined,
     awaitsFirstServer: result.awaitsFirstServer,
-    formatVersion: result.formatVersion,
     vips: result.vips.map(({ address, interface: name, announce }) => ({
       announce,
       address,
@@ -39,13 +38,13 @@ export function toJoinReply(result: AdmitResult): JoinReply {
 
 export function fromJoinReply({
   awaitsFirstServer,
-  formatVersion,
+  formatVersion = 0,
   ...wire
 }: JoinReply): AdmitResult {
   return {
     ...wire,
     ...(awaitsFirstServer === undefined ? {} : { awaitsFirstServer }),
-    ...(formatVersion === undefined ? {} : { formatVersion }),
+    formatVersion,
     caKey: wire.caKey ?? null,
     vips: wire.vips.map(({ address, interface: name, announce }) => ({
       address,

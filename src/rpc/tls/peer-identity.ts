@@ -30,13 +30,8 @@ export type MembershipStatus =
       readonly name?: string;
     }
   | { readonly kind: 'removed' }
-  /**
-   * The state does not list the node. If `needsEndorsement` is set, the node is accepted only with
-   * a voter's endorsement. The flag is unset while the cluster has members of older versions,
-   * because those admit new members without endorsing them. A valid certificate from the cluster's
-   * CA is then enough.
-   */
-  | { readonly kind: 'unknown'; readonly needsEndorsement?: boolean };
+  /** The state does not list the node, so it is accepted only with a voter's endorsement. */
+  | { readonly kind: 'unknown' };
 
 export type MembershipLookup = (nodeId: string) => MembershipStatus;
 
@@ -85,16 +80,14 @@ export function judgeClient(
   membershipOf: MembershipLookup,
 ): Judgement {
   return judge(certificate, trust, (client) => {
-    const { peer, time } = client;
+    const { peer } = client;
     const membership = membershipOf(peer.nodeId);
     if (membership.kind === 'removed') return 'removed-member';
     if (membership.kind === 'member') {
       return membership.publicKeyHash === peer.publicKeyHash ? client : 'unknown-key';
     }
-    const guest = { ...client, known: false };
-    if (isEndorsedByVoter(peer, trust.clusterId, membershipOf)) return guest;
-    if (membership.needsEndorsement || !hasTrustedIssuer(certificate, trust)) return 'not-a-member';
-    return time === 'valid' ? guest : time;
+    const isEndorsed = isEndorsedByVoter(peer, trust.clusterId, membershipOf);
+    return isEndorsed ? { ...client, known: false } : 'not-a-member';
   });
 }
 

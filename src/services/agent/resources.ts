@@ -13,7 +13,7 @@ import { resourcesOf } from '../../cluster/spec/ownership.ts';
 import { type BgpPeerSpec, gatewayPeers, peersOf } from '../../cluster/spec/routing.ts';
 import { planRelease } from '../../cluster/state/release.ts';
 import { noServices } from '../../cluster/state/services.ts';
-import { type ClusterState, clusterSupports } from '../../cluster/state/state.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
 import type { BgpSession } from '../../cluster/status/document.ts';
 import { boundedReply } from '../../cluster/status/speaker-reply.ts';
 import type { ResourcesChange, ResourcesView } from '../controller/protocol.ts';
@@ -49,13 +49,12 @@ export class KubernetesResources {
   }
 
   /**
-   * The BGP peers and their sessions, for the controller. Undefined until all members support
-   * custom resources. The members are polled for their sessions only while a controller calls this.
+   * The BGP peers and their sessions, for the controller. The members are polled for their sessions
+   * only while a controller calls this.
    */
-  view(): ResourcesView | undefined {
+  view(): ResourcesView {
     const { clock, node } = this.#deps;
     const { state } = node.view();
-    if (!clusterSupports(state, 'resources')) return undefined;
     const peers = state.spec.bgp?.peers ?? [];
     if (peers.some(({ owner }) => owner)) {
       this.#timer ??= clock.after(pollMs(state.members.length), () => void this.#poll());

@@ -42,11 +42,6 @@ export interface AllocatorInput {
   readonly contestedPools?: ReadonlyMap<string, Contest>;
   readonly memory?: AddressMemory;
   /**
-   * Whether allocations may have a `selectorHash`. That field needs version 10 of the replicated
-   * state's format.
-   */
-  readonly recordsSelectors?: boolean | undefined;
-  /**
    * Whether allocations may have `arrivalOrder` and the other fields that need version 13 of the
    * replicated state's format.
    */

@@ -338,7 +338,7 @@ class Allocator {
       ...(healthCheckPort !== undefined && { healthCheckPort }),
       ...(selectedMembers && { selectedMembers }),
       ...chosenInterface(users, this.#pools.get(pool)),
-      ...(this.#input.recordsSelectors && sharedSelector(users)),
+      ...sharedSelector(users),
       ...(this.#input.recordsOwnership && this.#ownership(address, users, this.#pools.get(pool))),
     };
   }

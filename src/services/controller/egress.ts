@@ -3,7 +3,6 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
-import { supports } from '../../cluster/features.ts';
 import type { EgressDescription, PodSource } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Allocation, Egress } from '../../cluster/state/services.ts';
@@ -111,7 +110,7 @@ class Planner {
     const pool = config.pools.find(({ name }) => name === vip.pool);
     const why =
       egressObstacle(service, pool) ??
-      clusterObstacle(vip, config, hosts.length + networks.length) ??
+      clusterObstacle(vip, hosts.length + networks.length) ??
       (service.ebpfHostRouting?.isCertain ? service.ebpfHostRouting.message : null) ??
       this.#dropObstacle(service, address);
     if (why !== null) return notApplied(address, why);
@@ -121,9 +120,8 @@ class Planner {
       .filter((it) => isOfFamily(it.address))
       .map((it) => this.#judge(it, service.namespace, address, pods));
     const egress = { pods: [...pods].sort(), hosts, networks };
-    const later =
-      supports(config.format, 'egress-placement') && this.#laterFields(vip, egress.pods, pool);
-    this.allocations.set(address, { ...vip, egress: { ...egress, ...later } });
+    const placement = this.#placementFields(vip, egress.pods, pool);
+    this.allocations.set(address, { ...vip, egress: { ...egress, ...placement } });
     return {
       address,
       problem: this.#problemOf(service, vip, sources),
@@ -156,12 +154,7 @@ class Planner {
     const [first, second] = [4, 6].map((family) =>
       this.allocations.get(addresses.find((it) => ipFamily(it) === family) ?? ''),
     );
-    if (
-      !supports(this.#input.config.format, 'egress-placement') ||
-      !first?.egress ||
-      !second?.egress
-    )
-      return;
+    if (!first?.egress || !second?.egress) return;
     const egress = { follows: first.address, ...second.egress };
     this.allocations.set(second.address, { ...second, egress });
   }
@@ -205,11 +198,8 @@ class Planner {
     return holder && topology.nodeOf(holder.name);
   }
 
-  /**
-   * Returns those fields of an allocation's `egress` that need version 11 of the replicated state's
-   * format.
-   */
-  #laterFields(
+  /** The fields of an allocation's `egress` that depend on where its pods run. */
+  #placementFields(
     vip: Allocation,
     pods: readonly string[],
     pool: PoolSpec | undefined,
@@ -273,12 +263,7 @@ function notApplied(address: string, why: string): EgressDescription {
   return { address, problem: { reason: 'EgressNotApplied', message }, pods: [] };
 }
 
-function clusterObstacle(
-  vip: Allocation,
-  { format }: EgressInput['config'],
-  destinations: number,
-): string | null {
-  if (!supports(format, 'egress')) return 'it starts once all members run Holdfast 0.6.0 or later';
+function clusterObstacle(vip: Allocation, destinations: number): string | null {
   if (vip.spread !== undefined)
     return 'replies would be spread to other nodes; set holdfast/spread: "false"';
   if (destinations <= MAX_DESTINATIONS) return null;

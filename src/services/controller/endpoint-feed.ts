@@ -8,7 +8,6 @@ import { isDeepStrictEqual } from 'node:util';
 import type { V1EndpointSlice, V1Service } from '@kubernetes/client-node';
 import { type Clock, type Millis, sleep, within } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
-import { supports } from '../../cluster/features.ts';
 import { endpointMap } from '../avoidance/endpoint-map.ts';
 import { encodeMap } from '../avoidance/map-codec.ts';
 import {
@@ -96,10 +95,7 @@ export class EndpointFeed {
     while (isOpen()) {
       this.#changed = Promise.withResolvers();
       const startedAt = clock.now();
-      const current =
-        this.isUsed && supports(config().format, 'avoidance')
-          ? factsOf([...nodes()], config())
-          : null;
+      const current = this.isUsed ? factsOf([...nodes()], config()) : null;
       const isDue = this.#isOutdated || startedAt >= this.#withdrawals.expiresAt;
       if (current !== null && (isDue || !isDeepStrictEqual(current, this.#facts))) {
         this.#facts = current;

@@ -2,7 +2,6 @@
 
 import { ipFamily } from '../../base/ip.ts';
 import { printable } from '../../base/words.ts';
-import { supports } from '../../cluster/features.ts';
 import { poolContains, poolSize } from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type {
@@ -72,11 +71,11 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
 export interface NodeEvidence {
   readonly hasNodes: boolean;
   readonly unreachable: readonly string[];
-  readonly config: Pick<ControllerConfig, 'avoidance' | 'connection' | 'format' | 'pod'>;
+  readonly config: Pick<ControllerConfig, 'avoidance' | 'connection' | 'pod'>;
 }
 
 function avoidanceOf(node: string, config: NodeEvidence['config']): Partial<DeadEndpoints> {
-  if (!supports(config.format, 'avoidance') || config.avoidance === undefined) return {};
+  if (config.avoidance === undefined) return {};
   const { problem, keptServices } = config.avoidance;
   return {
     avoidance: {

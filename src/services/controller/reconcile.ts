@@ -105,7 +105,7 @@ export function reconcile(
     nodeIds: topology.nodeIds(),
     notReadyIds: config.notReadyIds && topology.notReadyIds(),
     allocations: served.allocations,
-    former: supports(config.format, 'former-addresses') ? planFormer(situation, plan) : undefined,
+    former: planFormer(situation, plan),
     findings: config.findings && planFindings(situation, plan, config.findings),
     kubelets: config.deadNodes && watchedKubelets(config, topology, nodes, hasServices),
     discovery,
@@ -203,11 +203,9 @@ function planAddresses(situation: Situation): VipPlan {
       ),
       reserved,
       memory,
-      recordsSelectors: supports(config.format, 'selector-hashes'),
       recordsOwnership: supports(config.format, 'address-ownership'),
       membersWithEndpoint: ({ key }, address) => topology.membersWithEndpoint(key, address),
-      isHealthChecked: ({ key }, address) =>
-        supports(config.format, 'health-check-ports') && topology.hasReadyEndpoint(key, address),
+      isHealthChecked: ({ key }, address) => topology.hasReadyEndpoint(key, address),
     },
     vipTermsOf(config, topology),
   );
@@ -228,9 +226,7 @@ function planFormer(situation: Situation, plan: Plan): FormerAddressChanges {
 /** Adds what the holders need to each allocation: spreading, external ports, egress, placement. */
 function planServing(situation: Situation, plan: Plan): EgressPlan {
   const { config, services, nodes, namespaces, topology, endpoints, pods, owners } = situation;
-  const spread = supports(config.format, 'spread')
-    ? withSpread(plan.allocations, services, config.pools, topology)
-    : plan.allocations;
+  const spread = withSpread(plan.allocations, services, config.pools, topology);
   const wanted = withExternalPorts(spread, services, config.pools, namespaces);
   const egress = withEgress(wanted.allocations, {
     config,
@@ -241,12 +237,10 @@ function planServing(situation: Situation, plan: Plan): EgressPlan {
     pods,
     owners,
   });
-  const withFacts = supports(config.format, 'placement-facts')
-    ? placementFacts(config.pools, services, topology)
-    : undefined;
+  const withFacts = placementFacts(config.pools, services, topology);
   return {
     allocations: new Map(
-      [...egress.allocations].map(([address, vip]) => [address, withFacts?.(vip) ?? vip]),
+      [...egress.allocations].map(([address, vip]) => [address, withFacts(vip)]),
     ),
     warnings: new Map([...egress.warnings, ...wanted.warnings]),
     descriptions: egress.descriptions,
@@ -269,9 +263,8 @@ function planFindings(
   for (const vip of vipServices?.vips ?? []) served.set(vip.address, vip);
   return {
     ...findingsOf({ ...plan, before, memory, refused, pools, reserved }),
-    ...(supports(config.format, 'node-findings') && nodeFindings(topology, served, seen)),
+    ...nodeFindings(topology, served, seen),
     ...(vipServices && { vipServices }),
-    ...(supports(config.format, 'ipvs-finding') &&
-      isIpvsMode(config) && { ipvsSeenBy: config.connection.id }),
+    ...(isIpvsMode(config) && { ipvsSeenBy: config.connection.id }),
   };
 }

@@ -8,7 +8,6 @@ import type { KubernetesObject } from '@kubernetes/client-node';
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
-import { supports } from '../../cluster/features.ts';
 import { isEmpty, type Resources, resourcesOf } from '../../cluster/spec/ownership.ts';
 import type { SecretReference } from '../../cluster/spec/routing.ts';
 import type { ControllerFinding } from '../../cluster/state/controller-findings.ts';
@@ -188,9 +187,7 @@ export class ResourceSync {
       peers: config().resources?.peers.filter(({ owner }) => owner === undefined) ?? [],
     };
     const { format } = config();
-    const allocations = supports(format, 'deleted-pools')
-      ? [...this.#deps.allocations.values()]
-      : [];
+    const allocations = [...this.#deps.allocations.values()];
     const usedPools = [...new Set(allocations.map(({ pool }) => pool))].sort();
     const known = { pools, peers, current, taken, usedPools, format };
     const inputs = JSON.stringify([known, [...this.#secrets]]);

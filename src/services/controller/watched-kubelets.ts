@@ -2,7 +2,6 @@
 
 import { ipFamily } from '../../base/ip.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
-import { supports } from '../../cluster/features.ts';
 import type { ControllerConfig } from './protocol.ts';
 import { assumedPort, type KubeNode, type Topology } from './topology.ts';
 
@@ -16,12 +15,12 @@ import { assumedPort, type KubeNode, type Topology } from './topology.ts';
  *   dead nodes is turned off, because `status` still reports dead nodes.
  */
 export function watchedKubelets(
-  { connection, deadNodes, members, format }: ControllerConfig,
+  { connection, deadNodes, members }: ControllerConfig,
   topology: Topology,
   nodes: readonly KubeNode[],
   hasServices: boolean,
 ): readonly MemberKubelet[] {
-  const avoids = supports(format, 'avoidance') && connection.ignoresDeadNodes !== true;
+  const avoids = connection.ignoresDeadNodes !== true;
   if (!avoids && !hasServices && connection.marksDeadPods !== true) return [];
   const current = topology.kubelets();
   const known = deadNodes?.kubelets ?? [];

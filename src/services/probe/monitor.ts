@@ -2,14 +2,14 @@
  * The leader's side of the Service probe, which sends SYNs for Service VIPs through each node as a
  * client would. This file starts the rounds of probes for each pool and IP family, and commits the
  * findings. It does nothing while there are no Service VIPs, or while some member is too old to run
- * probes. Probes came with version 9 of the replicated state's format.
+ * probes.
  */
 import { atBeat, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import { noFindings, type ProbeFindings, probeReason } from '../../cluster/state/probes.ts';
-import { type ClusterState, clusterSupports, memberById } from '../../cluster/state/state.ts';
+import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import { type Group, groupsOf, inTurn } from './groups.ts';
 import { Sampler, type SamplerDeps } from './sampler.ts';
 
@@ -45,10 +45,7 @@ export class Monitor {
   static isNeeded(state: ClusterState): boolean {
     const { allocations, probes = noFindings } = state.services ?? {};
     const hasWork = state.kubernetes !== undefined && (allocations?.size ?? 0) > 0;
-    return (
-      (hasWork || probes.failures.length + probes.silent.length > 0) &&
-      clusterSupports(state, 'service-probes')
-    );
+    return hasWork || probes.failures.length + probes.silent.length > 0;
   }
 
   stop(): void {

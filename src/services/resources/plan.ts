@@ -13,11 +13,7 @@ import {
   type Taken,
 } from '../../cluster/spec/ownership.ts';
 import { MAX_POOLS, poolFormat } from '../../cluster/spec/pools.ts';
-import {
-  type BgpPeerSpec,
-  peerNeedsFormat10,
-  type SecretReference,
-} from '../../cluster/spec/routing.ts';
+import type { BgpPeerSpec, SecretReference } from '../../cluster/spec/routing.ts';
 import { type Parsed, parsePeer, parsePool, secretReference } from './parse.ts';
 
 export interface ResourceObject {
@@ -71,20 +67,13 @@ export function planResources({
       const conflict = peerConflict(peer, { ...taken, peers: [...taken.peers, ...others] });
       if (conflict !== null) return { reason: 'Conflict', message: `the peer ${conflict}` };
       const message = peer.passwordSecret && secretProblem(peer.passwordSecret);
-      if (message) return { reason: 'SecretUnavailable', message };
-      if (peer.gracefulRestart) return tooNew(12);
-      return peerNeedsFormat10(peer) ? tooNew(10) : null;
+      return message ? { reason: 'SecretUnavailable', message } : null;
     },
   });
   const live = current.pools.filter(({ deleted }) => !deleted);
   const pools = admit(objects.pools, live, {
     parse: (object) => parsePool(object, [...taken.peers, ...peers.admitted]),
     refusal: (pool, others) => {
-      if (poolFormat(pool) === 9 && tooNew(9)) {
-        const message =
-          'spread, probe, shared and preferredNodeSelectors need all members to be upgraded';
-        return { reason: 'Invalid', message };
-      }
       const conflict = poolConflict(pool, { ...taken, pools: [...taken.pools, ...others] });
       if (conflict !== null) return { reason: 'Conflict', message: `the pool ${conflict}` };
       return tooNew(poolFormat(pool));

@@ -38,14 +38,14 @@ class FakeThread implements Child {
   }
 }
 
-function member(id: string, role: Member['role'], formatVersion = 7): Member {
+function member(id: string, role: Member['role']): Member {
   const address = `${id}:7443`;
-  return { id, role, joinsAs: role, formatVersion, address, publicKeyHash: id } as Member;
+  return { id, role, joinsAs: role, address, publicKeyHash: id } as Member;
 }
 
 function stateWith(vipCount: number, role: Member['role'] = 'voter'): ClusterState {
   const vip = { address: '10.0.0.1', interface: null, onConflict: 'defend' } as const;
-  const others = [member('b', 'witness'), member('c', 'speaker'), member('d', 'voter', 6)];
+  const others = [member('b', 'witness'), member('c', 'speaker')];
   return {
     ...emptyState,
     members: [member('a', role), ...others],

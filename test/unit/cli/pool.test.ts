@@ -1,13 +1,11 @@
 /** The ranges and quorum loss policy that `holdfast pool add` writes, and `doctor`'s advice. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { OperatingError } from '../../../src/base/errors.ts';
 import { serviceChecks } from '../../../src/cli/doctor/services.ts';
 import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { command } from './world.ts';
 
@@ -20,8 +18,8 @@ const pool = {
   autoAssign: true,
 };
 
-/** Returns the policy that a cluster of this state format stores, the exit code and stderr. */
-async function add(flags: string[], format = 8, pools?: PoolSpec[]) {
+/** Returns the policy that the cluster stores, the exit code and stderr. */
+async function add(flags: string[], pools?: PoolSpec[]) {
   let spec = {
     ...emptyState.spec,
     vips: [...vips],
@@ -32,9 +30,6 @@ async function add(flags: string[], format = 8, pools?: PoolSpec[]) {
       getSpec: async () => specToDocument({ clusterName: 'c', revision: 1, spec }),
       async applySpec({ document }) {
         const next = parseSpecDocument(document, { unsupportedDataPath: () => null }).spec;
-        if (commandFormat({ type: 'set-spec', spec: next, expectedRevision: 1 }) > format) {
-          throw new OperatingError({ code: 'version-too-low', message: 'too old' });
-        }
         spec = decodeState(encodeState({ ...emptyState, spec: next })).spec;
         return { changed: true, revision: 2, changes: [], diff: [], warnings: [] } as never;
       },
@@ -65,17 +60,16 @@ test("pool add warns about a range outside this host's subnets", async () => {
 
 test('pool add takes several interfaces and a prefix length', async () => {
   const links = ['--interface', 'eth0', '--interface', 'subnet:10.1.0.0/24'];
-  assert.deepEqual(await add(links, 10), { policy: 'keep', code: 0, err: '' });
-  assert.match((await add(links, 9)).err, /too old/);
-  assert.match((await add([...links, '--spread'], 10)).err, /interfaces: contradicts .*spread/);
+  assert.deepEqual(await add(links), { policy: 'keep', code: 0, err: '' });
+  assert.match((await add([...links, '--spread'])).err, /interfaces: contradicts .*spread/);
   const bgp = ['--bgp-peer', 'gateway', '--bgp-as', '1', '--bgp-peer-as', '2', '--ecmp'];
-  const { err } = await add([...bgp, '--aggregation-length', '/24'], 10);
+  const { err } = await add([...bgp, '--aggregation-length', '/24']);
   assert.match(err, /aggregationLength: the routes for 10.0.0.200 would cover addresses outside/);
-  assert.equal((await add([...bgp, '--aggregation-length-v6', '129'], 10)).code, 2);
+  assert.equal((await add([...bgp, '--aggregation-length-v6', '129'])).code, 2);
 });
 
-test('pool add takes a gateway for each family, once all members understand it', async () => {
-  const errorOf = async (...args: string[]): Promise<string> => (await add(args, 11)).err;
+test('pool add takes a gateway for each family', async () => {
+  const errorOf = async (...args: string[]): Promise<string> => (await add(args)).err;
   const both = [
     'fd00::200',
     '--interface',
@@ -86,9 +80,8 @@ test('pool add takes a gateway for each family, once all members understand it',
     'fe80::1',
   ];
   assert.equal(await errorOf(...both), '');
-  assert.match((await add(both, 10)).err, /too old/);
   for (const text of ['router', '10.0.0.1/33', '10.0.0.1/0', '224.0.0.1', ''])
-    assert.equal((await add(['--gateway', text], 11)).code, 2, text);
+    assert.equal((await add(['--gateway', text])).code, 2, text);
   assert.match(await errorOf('--gateway', '10.0.0.200'), /is one of the pool's addresses/);
   assert.match(await errorOf('--gateway', '10.0.0.1,10.0.0.2'), /one address for each IP family/);
   assert.match(await errorOf('--gateway', 'fd00::1'), /has no IPv6 addresses/);
@@ -105,7 +98,7 @@ test('pool add warns of a gateway that is no router, and never advises route:aut
     ['10.0.50.255/24', /is the broadcast address/],
     ['10.0.50.1/24', /add it with `--interface` for the gateway's link/],
   ] as const) {
-    const { code, err } = await add(['172.16.0.200', '--gateway', gateway], 11);
+    const { code, err } = await add(['172.16.0.200', '--gateway', gateway]);
     assert.equal(code, 0);
     assert.match(err, warning);
     assert.doesNotMatch(err, /route:auto/);
@@ -113,17 +106,10 @@ test('pool add warns of a gateway that is no router, and never advises route:aut
 });
 
 test('repeating pool add leaves an existing pool as it is', async () => {
-  assert.deepEqual(await add([], 8, [pool]), { policy: undefined, code: 0, err: '' });
+  assert.deepEqual(await add([], [pool]), { policy: undefined, code: 0, err: '' });
   const released = { ...pool, onQuorumLoss: 'release' } as const;
-  assert.deepEqual(await add([], 8, [released]), { policy: 'release', code: 0, err: '' });
-  assert.match((await add(['--on-quorum-loss', 'keep'], 8, [released])).err, /already exists/);
-});
-
-test('pool add works during an upgrade, and says what it left out', async () => {
-  const { policy, code, err } = await add([], 7);
-  assert.deepEqual([policy, code], [undefined, 0]);
-  assert.match(err, /too old for `onQuorumLoss: keep`/);
-  assert.equal((await add(['--on-quorum-loss', 'keep'], 7)).code, 1);
+  assert.deepEqual(await add([], [released]), { policy: 'release', code: 0, err: '' });
+  assert.match((await add(['--on-quorum-loss', 'keep'], [released])).err, /already exists/);
 });
 
 test('doctor suggests a policy only for pools that have none', () => {

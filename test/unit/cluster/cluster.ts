@@ -208,6 +208,7 @@ export class TestCluster {
         vips: [],
         members: state.members.filter((member) => member.id !== id),
         already: false,
+        formatVersion: FORMAT_VERSION,
       }),
     );
     host.node.start();

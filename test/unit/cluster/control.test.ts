@@ -239,25 +239,6 @@ test('--replace that would lose the quorum is refused', async () => {
   await assert.rejects(join('n4'), (error) => error instanceof OperatingError);
 });
 
-test('a member of an older version is replaced in two steps', async () => {
-  const lab = await grown();
-  const { token } = await lab.token();
-  const old = { version: '0.9', formatVersion: 1, address: 'n3:7443', certExpires: '', macs: [] };
-  await lab.ask('n1', (operations) => operations.report({ nodeId: 'n3', ...old }));
-  lab.cluster.kill('n3');
-  await lab.cluster.clock.advance(1000);
-
-  const admitted = await lab.ask('n1', (operations) =>
-    operations.admit(request(token, { name: 'n3', address: 'n3:7443', replace: 'n3' })),
-  );
-
-  const { state } = lab.cluster.node('n1').view();
-  assert.deepEqual(
-    state.members.map(({ id }) => id),
-    ['n1', 'n2', admitted.nodeId],
-  );
-});
-
 test('promoteMember() allows an even number of voters, with a warning', async () => {
   const lab = await founded();
   await lab.cluster.join('n2');
@@ -691,28 +672,4 @@ test('a CA rotation revokes join tokens, tracks progress and survives a snapshot
   );
   const node = lab.cluster.node('n1');
   assert.deepEqual(decodeState(node.savedState().state).ca, node.view().state.ca);
-});
-
-test('token roles, rotation and mandatory endorsements wait for the oldest member', async () => {
-  const lab = await grown();
-  const unknown = () => membershipOf(lab.cluster.node('n1').view().state, 'x');
-  assert.deepEqual(unknown(), { kind: 'unknown', needsEndorsement: true });
-
-  await lab.askAny((each) =>
-    each.report({
-      nodeId: 'n3',
-      version: '0.2.0',
-      formatVersion: 6,
-      address: 'n3:7443',
-      certExpires: '',
-      macs: [],
-    }),
-  );
-
-  assert.deepEqual(unknown(), { kind: 'unknown', needsEndorsement: false });
-  await assert.rejects(addToken(lab, 'witness'), refusal('version-too-low'));
-  await assert.rejects(
-    lab.askAny((each) => each.rotateCa(rotation)),
-    refusal('version-too-low'),
-  );
 });

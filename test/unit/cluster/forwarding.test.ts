@@ -274,15 +274,6 @@ test('a new leader keeps the findings about a member until that has reported', a
   assert.deepEqual(decodeState(encodeState({ ...emptyState, services })).services, services);
 });
 
-test('with older members, the leader ranks those that report and records nothing', async () => {
-  const leader = await Leader.withSixVips(undefined, { formatVersion: 7 });
-  await leader.run({ a: 'absent' });
-  assert.equal(leader.revocations, 0);
-  await leader.run({ b: 'ready' });
-  assert.deepEqual(leader.loads(), [0, 3, 3]);
-  assert.equal(leader.state.services?.forwarding, undefined);
-});
-
 test('a node stops announcing ECMP VIPs only while better nodes have taken over', async () => {
   const leader = await Leader.withSixVips('ready', { ecmp: true });
   const announced = (): number[] =>
@@ -540,7 +531,6 @@ test('a stand-in takes the VIP from the only next hop if that does not answer AR
 });
 
 for (const [name, ecmp, options] of [
-  ['older members', true, { formatVersion: 11 }],
   ['a pool with arp', true, { fields: { arp: true } }],
   ['kernel routes and ECMP', true, { fields: { announce: 'route' } }],
   ['kernel routes and one holder', false, { fields: { announce: 'route' } }],

@@ -112,25 +112,23 @@ test('a new leader gives up on its predecessor first', () => {
   assert.deepEqual([live(729), live(730), live(1_030)], [['a', 'b'], ['b'], []]);
 });
 
-test('grants are short only among current members with a moderate configuration', () => {
-  const stateOf = (formatVersion: number, services: number): ClusterState => ({
+test('grants are short only with a moderate configuration', () => {
+  const stateOf = (services: number): ClusterState => ({
     ...emptyState,
-    members: [{ id: 'a', formatVersion } as Member],
     services: {
       ...noServices,
       grantMs: 730,
       allocations: new Map(Array.from({ length: services }, (_, n) => [`${n}`, {} as Allocation])),
     },
   });
-  assert.ok(mayShortenGrants(stateOf(10, 512)) && hasShortGrants(stateOf(10, 512)));
-  assert.ok(!mayShortenGrants(stateOf(10, 513)));
-  assert.ok(!mayShortenGrants(stateOf(9, 1)) && !hasShortGrants(stateOf(9, 1)));
+  assert.ok(mayShortenGrants(stateOf(512)) && hasShortGrants(stateOf(512)));
+  assert.ok(!mayShortenGrants(stateOf(513)));
 });
 
 test('a new leader counts from before its election only if the grants were short', () => {
   /** Whether a silent member may still have a grant, 10 ms before one from the election ends. */
-  const isWaitedFor = (formatVersion: number, grantMs: number): boolean => {
-    const members = ['a', 'b'].map((id) => ({ id, formatVersion }));
+  const isWaitedFor = (grantMs: number): boolean => {
+    const members = ['a', 'b'].map((id) => ({ id }));
     const assignments = new Map([['10.0.0.9', { owner: 'b', revoked: true, index: 5 }]]);
     const state = { ...emptyState, members, services: { ...noServices, grantMs, assignments } };
     const lease = { deadline: 60_000, claimNotBefore: 0, leaderlessSince: 700 };
@@ -142,9 +140,8 @@ test('a new leader counts from before its election only if the grants were short
     return grantor.isMoving(viewAt(1_000 + grantMs - 10));
   };
 
-  assert.equal(isWaitedFor(10, 730), false);
-  assert.equal(isWaitedFor(10, 1_000), true, 'a long grant counts from its issue');
-  assert.equal(isWaitedFor(9, 730), true, 'an older leader does not follow rule G7');
+  assert.equal(isWaitedFor(730), false);
+  assert.equal(isWaitedFor(1_000), true, 'a long grant counts from its issue');
 });
 
 test('an agent that cannot remove the VIPs of its predecessor reports nothing', () => {

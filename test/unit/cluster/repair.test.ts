@@ -7,9 +7,8 @@ import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import type { MemberNode } from '../../../src/cluster/state/kubernetes.ts';
-import { type ClusterState, memberById } from '../../../src/cluster/state/state.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { clusterChanges } from '../../../src/events/agent/members.ts';
 import { TestCluster } from './cluster.ts';
 
@@ -137,15 +136,11 @@ for (const order of ['new host first', 'old host first']) {
   });
 }
 
-test('nothing is repaired when it is turned off, or beside an older member', async () => {
-  const [off, mixed] = [await Fleet.of(4, false), await Fleet.of(4)];
-  const older = defined(memberById(await mixed.state(), 'n2'), 'n2');
-  await mixed.propose({ ...older, type: 'update-member', formatVersion: 7 });
-  await off.hint('n3', 'deleted');
-  for (const fleet of [off, mixed]) {
-    fleet.kill('n3');
-    assert.equal(await fleet.rolesAfter(2 * DELAY_MS), 'n1 n2 n3 | n4');
-  }
+test('nothing is repaired when it is turned off', async () => {
+  const fleet = await Fleet.of(4, false);
+  await fleet.hint('n3', 'deleted');
+  fleet.kill('n3');
+  assert.equal(await fleet.rolesAfter(2 * DELAY_MS), 'n1 n2 n3 | n4');
 });
 
 test('a single machine is replaced twice', async () => {
@@ -279,7 +274,6 @@ test('a demotion that was decided on other roles is refused', async () => {
     [['n1'], 'unknown'],
   ] as const) {
     const command = { type: 'demote-members', ids, replacement } as const;
-    assert.equal(commandFormat(command), 8);
     assert.equal(apply(state, command, 99).result.ok, false, `${ids} for ${replacement}`);
   }
 });
@@ -290,9 +284,8 @@ test('the spec keeps memberRepair only if it differs from the default', async ()
   const options = { unsupportedDataPath: () => null };
   const parse = (memberRepair: object) =>
     parseSpecDocument({ ...document, spec: { vips: [], memberRepair } }, options).spec;
-  const formatOf = (memberRepair: object): number =>
-    commandFormat({ type: 'set-spec', spec: parse(memberRepair), expectedRevision: null });
   assert.deepEqual(parseSpecDocument(document, options).spec.memberRepair, spec.memberRepair);
-  assert.deepEqual([formatOf({ delay: '30s' }), formatOf({ enabled: false })], [1, 8]);
+  assert.equal(parse({ delay: '30s' }).memberRepair, undefined);
+  assert.equal(parse({ enabled: false }).memberRepair?.enabled, false);
   assert.throws(() => parse({ delay: '500ms' }), /memberRepair\.delay.*at least 1s/);
 });

@@ -9,7 +9,6 @@ import { specBody } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 
@@ -25,7 +24,7 @@ const peers = (...all: object[]): object => ({
   bgp: { peers: all.map((it) => ({ ...peer, ...it })) },
 });
 
-test('routing settings survive the log and `get spec`, and need format 7', () => {
+test('routing settings survive the log and `get spec`', () => {
   const uint32 = (min: number) => fc.integer({ min, max: 2 ** 32 - 1 });
   const optional = { requiredKeys: [] };
   const communities = fc.subarray(['1:2', '4200000000:0:1', 'no-export']);
@@ -58,25 +57,6 @@ test('routing settings survive the log and `get spec`, and need format 7', () =>
     assert.deepEqual(parse(specBody(spec)), spec);
   });
   fc.assert(property, { seed: 1, numRuns: 40 });
-  const formatOf = (announce: string): number =>
-    commandFormat({
-      type: 'set-spec',
-      spec: parse({ vips: [{ address, announce }] }),
-      expectedRevision: null,
-    });
-  assert.deepEqual(['arp', 'route'].map(formatOf), [1, 7]);
-});
-
-test('peers on an interface and a choice of families need format 8', () => {
-  const formatOf = (fields: object): number =>
-    commandFormat({ type: 'set-spec', spec: parse(peers(fields)), expectedRevision: null });
-  const newer = [
-    { address: 'FE80::01%eth1' },
-    { address: 'interface:eth1' },
-    { families: ['ipv6'] },
-  ];
-  assert.deepEqual(newer.map(formatOf), [8, 8, 8]);
-  assert.equal(formatOf({ families: ['ipv6', 'ipv4'], holdTime: '90s' }), 7);
 });
 
 test('flags set the hold time and the families', () => {

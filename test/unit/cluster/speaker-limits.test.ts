@@ -1,12 +1,9 @@
 /** A speaker runs on a worker node. Whatever it sends must not affect the voters. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { membershipOf } from '../../../src/agent/access.ts';
 import { REMOVED_PEER_GRACE_MS } from '../../../src/cluster/node/peer-list.ts';
 import type { SelfReport } from '../../../src/cluster/operations.ts';
 import { standbyPeers } from '../../../src/cluster/standby/need.ts';
-import { joinerSnapshot } from '../../../src/cluster/state/bootstrap.ts';
-import { decodeState } from '../../../src/cluster/state/codec.ts';
 import { clusterFormatVersion, FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { withBgpSessionsOf } from '../../../src/cluster/status/bgp.ts';
 import { withCountsOf } from '../../../src/cluster/status/counts.ts';
@@ -99,7 +96,7 @@ test("a speaker cannot lower the cluster's format version", async () => {
   for (const version of [0, 6, FORMAT_VERSION - 1]) {
     await assert.rejects(report({ formatVersion: version }), refusal('version-too-old'));
   }
-  const ofVoter = { nodeId: 'n2', address: 'n2:7443', formatVersion: 0 };
+  const ofVoter = { nodeId: 'n2', address: 'n2:7443', formatVersion: 11 };
   await assert.rejects(report(ofVoter), refusal('version-too-old'));
   await report({ version: '2.0.0', formatVersion: FORMAT_VERSION + 1 });
   await report({ version: '1.0.0', formatVersion: FORMAT_VERSION });
@@ -183,17 +180,4 @@ test('a speaker gets no standby link', async () => {
   const { members } = (await withSpeaker()).leader.view().state;
   const names = standbyPeers(members, 'n1').map(({ name }) => name);
   assert.deepEqual(names, ['n2', 'n3']);
-});
-
-test('a joiner requires endorsements before its first snapshot, if the cluster does', async () => {
-  const { formatVersion: told, ...fromOlderLeader } = (await withSpeaker()).admitted;
-  const unknownTo = (fields: { formatVersion?: number }) =>
-    membershipOf(decodeState(joinerSnapshot({ ...fromOlderLeader, ...fields }).data), 'x');
-
-  assert.equal(told, FORMAT_VERSION);
-  assert.deepEqual(unknownTo({ formatVersion: FORMAT_VERSION }), {
-    kind: 'unknown',
-    needsEndorsement: true,
-  });
-  assert.deepEqual(unknownTo({}), { kind: 'unknown', needsEndorsement: false });
 });

@@ -16,16 +16,6 @@ function read(path: string): string {
   return readFileSync(new URL(path, import.meta.url), 'utf8');
 }
 
-function pool(fields: object): object {
-  return { pools: [{ name: 'main', addresses: ['10.0.0.200/29'], ...fields }] };
-}
-
-const peer = { address: '10.0.0.1', peerAs: 1, localAs: 2 };
-
-function aggregated(fields: object): object {
-  return { ...pool({ announce: 'bgp', ecmp: true, ...fields }), bgp: { peers: [peer] } };
-}
-
 /** The paths of all fields in a document. */
 function pathsOf(value: unknown, path: string): readonly string[] {
   if (Array.isArray(value)) return value.flatMap((item) => pathsOf(item, `${path}[]`));
@@ -46,56 +36,12 @@ function formatOf(fields: object): number {
   return commandFormat({ type: 'set-spec', spec, expectedRevision: null });
 }
 
-function fieldsOf(format: number): readonly string[] {
-  return read(`spec-fields-format-${format}.txt`).trim().split('\n');
-}
+/** The fields of the released formats, one per line. A release adds its new fields. */
+const frozen = read('spec-fields-released.txt').trim().split('\n');
+const NEWEST_RELEASED = 12;
 
-/**
- * The fields that each released format has added; format 8 includes the earlier ones. These lists
- * never change. A release adds the list of its own format.
- */
-const released = new Map([8, 9, 10, 11, 12].map((format) => [format, fieldsOf(format)]));
-const NEWEST_RELEASED = Math.max(...released.keys());
-
-const preference = {
-  matchLabels: { edge: 'true' },
-  matchExpressions: [{ key: 'rack', operator: 'In', values: ['a'] }],
-};
-
-/** Each later field, with a spec that uses it and no other field of its format. */
-const samples: Readonly<Record<string, Sample>> = {
-  'spec.frontends[].healthCheck.host': [
-    9,
-    {
-      vips: [{ address: '10.0.0.100' }],
-      frontends: [{ name: 'web', vip: '10.0.0.100', port: 80, healthCheck: { host: 'shop.test' } }],
-    },
-  ],
-  'spec.bgp.peers[].gracefulRestart': [
-    12,
-    { bgp: { peers: [{ ...peer, gracefulRestart: true }] } },
-  ],
-  'spec.pools[].probe': [9, pool({ probe: false })],
-  'spec.pools[].gateway': [11, pool({ gateway: ['10.0.0.1'] })],
-  'spec.pools[].egress': [11, pool({ egress: false })],
-  'spec.pools[].rebalance': [10, pool({ rebalance: false })],
-  'spec.pools[].aggregationLength': [10, aggregated({ aggregationLength: 29 })],
-  'spec.pools[].aggregationLengthV6': [10, aggregated({ aggregationLengthV6: 120 })],
-  'spec.bgp.peers[].nodeSelectors': [
-    10,
-    { bgp: { peers: [{ ...peer, nodeSelectors: [preference] }] } },
-  ],
-  'spec.pools[].interface': [10, pool({ interface: 'route:auto' })],
-  'spec.vips[].interface': [10, { vips: [{ address: '10.0.0.100', interface: 'route:auto' }] }],
-  'spec.vips[].services': [10, { vips: [{ address: '10.0.0.100', services: ['shop/web'] }] }],
-  'spec.pools[].interfaces': [10, pool({ interfaces: ['eth0', 'eth1'] })],
-  'spec.pools[].spread': [9, pool({ spread: true })],
-  'spec.pools[].shared': [9, pool({ shared: 'standby' })],
-  'spec.pools[].preferredNodeSelectors': [
-    9,
-    pool({ preferredNodeSelectors: [{ weight: 1, preference }] }),
-  ],
-};
+/** Each field of the unreleased format, with a spec that uses it and no other such field. */
+const samples: Readonly<Record<string, Sample>> = {};
 
 test('every version with a date in the changelog has a frozen format', () => {
   const changelog = read('../../../CHANGELOG.md');
@@ -124,22 +70,12 @@ test('every spec field has a format version', () => {
       pathsOf(spec, 'spec').flatMap((path) => (isWithin(path, field) ? [[path, format]] : [])),
     ),
   );
-  const frozen = [...released.values()].flat();
   const missing = fields.filter(
     (path) => !frozen.includes(path) && (sampled.get(path) ?? 0) <= NEWEST_RELEASED,
   );
   const advice = `add a sample and a rule with format ${NEWEST_RELEASED + 1} for ${missing}`;
   assert.deepEqual(missing, [], advice);
   assert.deepEqual(new Set(frozen).difference(new Set(fields)), new Set());
-  for (const [format, paths] of released) {
-    if (format > 8) for (const path of paths) assert.equal(sampled.get(path), format, path);
-  }
+  for (const [field, [format, spec]] of Object.entries(samples))
+    assert.equal(formatOf(spec), format, field);
 });
-
-for (const [field, [format, spec]] of Object.entries(samples)) {
-  test(`${field} needs format ${format}, also alongside an older feature`, () => {
-    assert.ok(format > 8 && format <= FORMAT_VERSION);
-    assert.equal(formatOf(spec), format);
-    assert.equal(formatOf({ ...spec, memberRepair: { delay: '10m' } }), format);
-  });
-}

@@ -6,7 +6,6 @@ import { ClusterState as ClusterStateRecord } from '../../../proto/gen/state.ts'
 import { OperatingError } from '../../../src/base/errors.ts';
 import { Compaction } from '../../../src/cluster/node/compaction.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
-import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import { bootstrapSnapshot } from '../../../src/cluster/state/bootstrap.ts';
 import {
@@ -331,38 +330,10 @@ test('operator settings of a member persist until they are changed', () => {
   assert.equal(refusal(drained, { ...setting, id: 'n9' }), 'member-unknown');
 });
 
-test('a command needs a newer format only if an older version would misread it', () => {
-  assert.equal(commandFormat(joiner), 1);
-  assert.equal(commandFormat({ ...joiner, replaces: 'n9' }), 2);
-  assert.equal(commandFormat(setting), 2);
-  const frontend = { name: 'api', vip: '10.0.0.100', port: 443 };
-  const formatOf = (fields: Record<string, unknown>): number =>
-    commandFormat({
-      type: 'set-spec',
-      expectedRevision: null,
-      spec: parseSpecDocument(
-        {
-          apiVersion: 'holdfast/v1',
-          kind: 'Cluster',
-          spec: { vips: [{ address: '10.0.0.100' }], frontends: [{ ...frontend, ...fields }] },
-        },
-        { unsupportedDataPath: () => null },
-      ).spec,
-    });
-  assert.equal(formatOf({}), 1);
-  assert.equal(formatOf({ dataPath: 'http', http: {} }), 4);
-  assert.equal(formatOf({ healthCheck: { trust: 'system' } }), 4);
-  assert.equal(formatOf({ prefer: 'local' }), 5);
-  const fixed = { address: '10.0.0.21', port: 443 };
-  const reached = (mode: string) => ({
-    dataPath: 'ipvs',
-    backends: { static: [{ ...fixed, mode }] },
-  });
-  assert.equal(formatOf(reached('masquerade')), 1);
-  assert.equal(formatOf(reached('direct')), 5);
-  assert.equal(formatOf(reached('tunnel')), 5);
+test('all that is written has at least format 12, even beside members of format 1', () => {
+  assert.equal(commandFormat(joiner), 12);
   const older = { ...withTwo, members: withTwo.members.map((m) => ({ ...m, formatVersion: 1 })) };
-  assert.equal(ClusterStateRecord.decode(encodeState(older)).formatVersion, 1);
+  assert.equal(ClusterStateRecord.decode(encodeState(older)).formatVersion, 12);
 });
 
 test('apply() never takes the id of a removed member again', () => {
@@ -391,10 +362,12 @@ test('tokens are deleted a week after their expiry', () => {
 });
 
 test('the cluster acts at the version of its oldest member', () => {
-  const older = { ...withTwo, members: withTwo.members.map((m) => ({ ...m, formatVersion: 0 })) };
+  const formatWith = (...formats: number[]): number => {
+    const members = withTwo.members.map((it, at) => ({ ...it, formatVersion: formats[at] ?? 0 }));
+    return clusterFormatVersion({ ...withTwo, members });
+  };
 
-  assert.equal(clusterFormatVersion(withTwo), 1);
-  assert.equal(clusterFormatVersion(older), 0);
+  assert.deepEqual([formatWith(13, 13), formatWith(13, 12), formatWith(5, 13)], [13, 12, 12]);
 });
 
 test('one learner is promoted simply, two through joint consensus', () => {

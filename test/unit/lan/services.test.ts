@@ -12,7 +12,6 @@ import {
   encodeCommand,
   encodeState,
 } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type DhcpLease,
   MAX_DHCP_LEASES,
@@ -73,10 +72,9 @@ function plan(services: readonly Service[], before?: Plan): Plan {
 const settle = (services: readonly Service[]): Plan => plan(services, plan(services));
 const clientIds = ({ leases }: Plan): string[] => leases.map(({ clientId }) => clientId).sort();
 
-test('the spec round-trips, needs format 7, and names contradictions', () => {
+test('the spec round-trips, and names contradictions', () => {
   assert.deepEqual(parse(specBody(spec)), spec);
   const leased = parse({ vips: [vip] });
-  assert.equal(commandFormat({ type: 'set-spec', spec: leased, expectedRevision: null }), 7);
   assert.match(
     needsConfirmation(parse({ vips: [{ address: vip.address }] }), leased).join(),
     /down until/,

@@ -12,7 +12,6 @@ import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { sourceCheck } from '../../../src/lb/allowed-sources.ts';
 import { unsupportedDataPath } from '../../../src/lb/data-path.ts';
 import { withStandby } from '../../../src/lb/health/backups.ts';
@@ -31,7 +30,7 @@ function specWith(fields: object): Spec {
   return parseSpecDocument(document, { unsupportedDataPath }).spec;
 }
 
-test('each option survives the log and an export, and needs format 7', () => {
+test('each option survives the log and an export', () => {
   for (const fields of [
     { proxyProtocol: 'v1' },
     { proxyProtocol: 'v2', healthCheck: { proxyProtocol: false } },
@@ -42,7 +41,6 @@ test('each option survives the log and an export, and needs format 7', () => {
   ]) {
     const spec = specWith(fields);
     const command = { type: 'set-spec', spec, expectedRevision: null } as const;
-    assert.equal(commandFormat(command), 7);
     assert.deepEqual(decodeCommand(encodeCommand(command)), command);
     const exported = specToDocument({ clusterName: 'test', revision: 1, spec });
     assert.deepEqual(parseSpecDocument(exported, { unsupportedDataPath }).spec, spec);
@@ -150,10 +148,9 @@ test('without its filter, only a restricted frontend loses its backends', async 
   );
 });
 
-test('the Host header of a check survives the log and an export, and needs format 9', () => {
+test('the Host header of a check survives the log and an export', () => {
   const spec = specWith({ healthCheck: { type: 'http', host: 'shop.test:8080', port: 81 } });
   const command = { type: 'set-spec', spec, expectedRevision: null } as const;
-  assert.equal(commandFormat(command), 9);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
   const exported = specToDocument({ clusterName: 'test', revision: 1, spec });
   assert.deepEqual(parseSpecDocument(exported, { unsupportedDataPath }).spec, spec);

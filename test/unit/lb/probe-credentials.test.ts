@@ -9,8 +9,6 @@ import { specFromProto, specToProto } from '../../../src/cluster/spec/codec.ts';
 import { specBody } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
-import type { Command } from '../../../src/cluster/state/command.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { createProber } from '../../../src/lb/health/probe.ts';
 import type { HealthCheck } from '../../../src/lb/ports.ts';
 import { certificateFor } from './certificates.ts';
@@ -96,12 +94,11 @@ function specWith(healthCheck: object): Spec {
   return parse({ vips: [{ address: vip }], frontends: [frontend] });
 }
 
-test('credentials survive storage and export, and need state format 7', () => {
+test('credentials survive storage and export', () => {
   const spec = specWith(paths);
   assert.partialDeepStrictEqual(spec.frontends[0]?.healthCheck, paths);
   assert.deepEqual(specFromProto(specToProto(spec)), spec);
   assert.deepEqual(parse(specBody(spec)), spec);
-  assert.equal(commandFormat({ type: 'set-spec', spec } as Command), 7);
 });
 
 test('a spec is refused if its credentials are incomplete or unprotected', () => {

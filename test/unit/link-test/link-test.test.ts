@@ -40,7 +40,7 @@ const vipAt = (address: string): Allocation => ({
 const [v4, v6] = [vipAt('10.0.0.200'), vipAt('fd00::200')];
 const MINUTE_MS = 60_000;
 
-function memberOf(id: string, formatVersion = 10): Member {
+function memberOf(id: string): Member {
   return {
     id,
     name: id,
@@ -52,7 +52,7 @@ function memberOf(id: string, formatVersion = 10): Member {
     draining: false,
     version: '',
     certExpires: '',
-    formatVersion,
+    formatVersion: 12,
     macs: [macOf(id)],
     joinedIndex: 1,
   };
@@ -248,12 +248,9 @@ test('a member that is down keeps its results, and a new one has none', async ()
   assert.equal(model.paths(), 'open open open');
 });
 
-test('an upgrade closes no path before it has failed', async () => {
-  const model = new Model({ ...initial, members: initial.members.with(2, memberOf('n3', 9)) });
+test('a closed path is committed once, and explained', async () => {
+  const model = new Model(initial);
   model.antiSpoofing.add('n3');
-  await model.clock.advance(MINUTE_MS);
-  assert.deepEqual([model.frames, model.paths()], [0, 'open open open']);
-  model.change({ members: initial.members });
   await model.clock.advance(MINUTE_MS);
   assert.deepEqual([model.commits, model.paths()], [1, 'open source@n3 source@n3']);
   assert.deepEqual(networkProblems(model.state, [v4, v6]), [

@@ -77,7 +77,7 @@ function verdict({ certificate }: Node, others: Record<string, MembershipStatus>
   const judged = judgeClient(
     new X509Certificate(certificate),
     { clusterId: 'c', authorities: ca.authorities, wallNowMs },
-    (id) => known[id] ?? { kind: 'unknown', needsEndorsement: true },
+    (id) => known[id] ?? { kind: 'unknown' },
   );
   return judged.ok ? 'accepted' : judged.reason;
 }
@@ -88,10 +88,9 @@ test('a member that does not know a speaker yet refuses it', async () => {
   assert.equal(verdict(await renewed(speaker)), 'not-a-member');
 });
 
-test('a CA signature admits an unknown id only while older versions are members', async () => {
+test('a CA signature alone admits no unknown id', async () => {
   const x = await admitted('x');
   assert.equal(verdict(x), 'not-a-member');
-  assert.equal(verdict(x, { x: { kind: 'unknown', needsEndorsement: false } }), 'accepted');
 });
 
 test('the longest endorsement survives renewal under a CA that the verifier lacks', async () => {

@@ -13,7 +13,6 @@ import { unsafeAggregates } from '../../../src/routing/agent/aggregates.ts';
 import { encodeWithdrawals } from '../../../src/routing/bgp/updates.ts';
 import { peerHostsOf } from '../../../src/services/controller/peer-hosts.ts';
 import { summarizeNode, Topology } from '../../../src/services/controller/topology.ts';
-import { planResources } from '../../../src/services/resources/plan.ts';
 
 const peer = { address: 'gateway', localAs: 1, peerAs: 2 };
 const rack = (name: string): object => ({ nodeSelectors: [{ matchLabels: { rack: name } }] });
@@ -124,25 +123,4 @@ test('a member withholds only the aggregate with a VIP that it may drop', () => 
 test('a prefix is encoded in as many bytes as its length needs', () => {
   const [message] = encodeWithdrawals(['10.1.0.0/17', '10.2.0.1', '11.0.0.0/8'], 4);
   assert.equal(message?.subarray(19).toString('hex'), '000b110a0100200a020001080b0000');
-});
-
-test('a resource with a new field waits for the upgrade, and blocks no other', () => {
-  const object = (name: string, spec: object) => ({ name, created: '', spec: { ...spec } });
-  const { resources, refusedPeers, refusedPools } = planResources({
-    peers: [
-      object('new', { ...peer, ...rack('a') }),
-      object('old', { ...peer, address: '10.0.0.1' }),
-    ],
-    pools: [object('new', { addresses: ['10.1.0.0/27'], ...aggregated })],
-    current: { pools: [], peers: [] },
-    taken: { pools: [], peers: [], vips: [] },
-    format: 9,
-    secretProblem: () => null,
-  });
-  assert.deepEqual(
-    resources.peers.map(({ name }) => name),
-    ['old'],
-  );
-  for (const refused of [refusedPeers, refusedPools])
-    assert.match(refused.get('new')?.message ?? '', /upgrade all members/);
 });

@@ -94,6 +94,7 @@ export const samples: {
       },
     ],
     result: {
+      formatVersion: 12,
       clusterId: 'c',
       clusterName: 'n',
       nodeId: 'i',

@@ -295,7 +295,7 @@ test('a member may act only for itself, and a non-member not at all', patience, 
   const cluster = await TestCluster.create();
   t.after(() => cluster.close());
   const a = await cluster.start({ id: 'a', operations: recording([]) });
-  const c = await cluster.start({ id: 'c' });
+  const c = await cluster.start({ id: 'c', material: await cluster.endorsedMaterial('c', a) });
   const asMember = remote(c, a);
   cluster.nodes.delete('c');
   const asNobody = remote(c, a);

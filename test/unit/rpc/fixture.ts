@@ -11,6 +11,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import type { Operations } from '../../../src/cluster/operations.ts';
 import type { PeerAddress } from '../../../src/cluster/ports.ts';
+import { certificateSigner, loadCa } from '../../../src/pki/ca.ts';
 import { inspectNodeCertificate, parseCertificates } from '../../../src/pki/inspect.ts';
 import {
   createCa,
@@ -94,6 +95,19 @@ export class TestCluster {
 
   material(id: string, change: { wallNowMs?: number; clusterId?: string } = {}) {
     return materialOf(this.ca, id, change);
+  }
+
+  /** As a voter issues it to a host that it admits, which lets the host connect while unknown. */
+  async endorsedMaterial(nodeId: string, voter: TestNode): Promise<TlsMaterial> {
+    const material = await this.material(nodeId);
+    const csr = await createRequest({ key: material.key, name: nodeId });
+    const signer = certificateSigner(loadCa({ ...this.ca, wallNowMs: Date.now() }), systemClock(), {
+      endorser: { id: voter.id, key: voter.material.key, endorsement: '' },
+      checkClock: () => undefined,
+    });
+    const admits = { publicKeyHash: peerOf(material, '').publicKeyHash, joinsAs: 'voter' } as const;
+    const request = { csr, clusterId, nodeId, name: nodeId, address: '', admits };
+    return { ...material, certificate: await signer.sign(request) };
   }
 
   async start(init: NodeInit): Promise<TestNode> {

@@ -47,6 +47,7 @@ function admitting(cluster: TestCluster, tokens: string[]) {
       wallNowMs: Date.now(),
     });
     return {
+      formatVersion: 12,
       clusterId: 'c-1',
       clusterName: 'test',
       nodeId: 'new',

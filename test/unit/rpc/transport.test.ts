@@ -229,7 +229,7 @@ test('an expired certificate of an unknown node is refused', patience, async (t)
 
   await dialAs(await cluster.material('x', { wallNowMs: Date.now() - 500 * DAY_MS }), a);
 
-  assert.equal(refused(a, 'expired'), true);
+  assert.equal(refused(a, 'not-a-member'), true);
   assert.deepEqual(a.alarms, []);
 });
 
@@ -265,7 +265,7 @@ test('a node without known peers can reply to one that connects', patience, asyn
   const cluster = await TestCluster.create();
   t.after(() => cluster.close());
   const leader = await cluster.start({ id: 'leader' });
-  const joiner = await cluster.start({ id: 'joiner', membershipOf: () => ({ kind: 'unknown' }) });
+  const joiner = await cluster.start({ id: 'joiner' });
   leader.rpc.transport.setPeers([joiner.peer]);
 
   await exchange(leader, joiner);

@@ -9,7 +9,7 @@ test('only a leader that a quorum has confirmed says that a member is unknown', 
   let attempts = 0;
   const voter = await cluster.start({
     id: 'voter',
-    membershipOf: () => ({ kind: 'unknown', needsEndorsement: true }),
+    membershipOf: () => ({ kind: 'unknown' }),
     confirmBackers: async () => {
       if (++attempts < 2) throw notLeader(null);
       return ['voter', 'follower'];

@@ -4,7 +4,6 @@ import { test } from 'node:test';
 import type { V1Endpoint, V1EndpointSlice } from '@kubernetes/client-node';
 import type { DeadNodesView } from '../../../src/cluster/avoidance.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { accountObjects } from '../../../src/services/controller/account.ts';
 import { type Api, ApiError, type Method } from '../../../src/services/controller/client.ts';
 import { planDeadPods, summarizePodSlice } from '../../../src/services/controller/dead-pod-plan.ts';
@@ -99,12 +98,10 @@ test('the option is stored, and waits for members that understand it', () => {
     apiServers: [],
     nonMemberNodes: [],
   };
-  const formats = [plain, { ...plain, marksDeadPods: true }].map((connection) => {
+  for (const connection of [plain, { ...plain, marksDeadPods: true }]) {
     const command = { type: 'set-kubernetes', connection, expectedId: '' } as const;
     assert.deepEqual(decodeCommand(encodeCommand(command)), command);
-    return commandFormat(command);
-  });
-  assert.deepEqual(formats, [7, 8]);
+  }
 });
 
 /** The members m1 and m2 on the nodes n1 and n2. The slices never change. */

@@ -58,7 +58,7 @@ function run(name: string, object: V1Service, given: Given = {}) {
     notReadyIds: [],
     servers: [],
     findings: noFindings,
-    format: 11,
+    format: 12,
     openVips: { vips: openVipsOf(spec), holderId: 'm1', isIpvsMode: false, failing: [] },
   } as unknown as ControllerConfig;
   const service = summarizeService(

@@ -4,7 +4,6 @@ import { test } from 'node:test';
 import type { V1Pod } from '@kubernetes/client-node';
 import { defined } from '../../../src/base/assert.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import {
   byAddress,
@@ -46,7 +45,7 @@ function plan(given: Case = {}) {
     backends: [],
     nodeIds: [],
     findings: noFindings,
-    format: 10,
+    format: 12,
     ...given.config,
   } as unknown as ControllerConfig;
   const spec = { type: 'LoadBalancer', ports: [{ port: 80 }], externalTrafficPolicy: policy };
@@ -107,10 +106,10 @@ test('an allocation has the pods and the internal destinations of its family', (
     pods: ['10.1.1.2'],
     hosts: ['10.0.0.1', '10.0.0.100', '10.0.0.2', '10.0.0.3'],
     networks: ['10.1.1.0/24', '10.1.2.0/24', '10.1.3.0/24', '192.0.2.0/24'],
+    singlePods: ['10.1.1.2'],
   });
   assert.deepEqual([problems, vips[0]?.isMovable], [[undefined], undefined]);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
-  assert.equal(commandFormat(command), 10);
 });
 
 test('a Service without the annotation is unaffected', () => {
@@ -144,7 +143,6 @@ test('where egress cannot work, the Service keeps its address and learns why', (
     [{ pool: { announce: 'bgp', ecmp: true } }, /could reach any node/],
     [{ pool: { interface: 'none' } }, /another tool/],
     [{ pool: { egress: false } }, /the pool p has egress: false/],
-    [{ config: { format: 9 } }, /once all members/],
     [{ annotations: { ...on, 'holdfast/egress-except': '10.0.0.0/33' } }, /is not a CIDR/],
   ];
   for (const [given, reason] of cases) {
@@ -180,16 +178,13 @@ test('without the permission to list pods, egress goes on for generated slices, 
 
 test('with format 11, unready pods get a holder, and single pods keep their ports', () => {
   const pods = { '10.1.1.2': 'n1', '10.1.2.2': 'n2', '10.1.2.3': 'n2' };
-  const config = { format: 11 };
-  const { command, vips } = plan({ pods, config, isReady: false });
+  const { command, vips } = plan({ pods, isReady: false });
   const { singlePods, members } = vips[0]?.egress ?? {};
   assert.deepEqual([singlePods, members], [['10.1.1.2'], ['m1', 'm2']]);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
-  assert.equal(commandFormat(command), 11);
   const annotations = { ...on, 'holdfast/addresses': VIP };
   for (const given of [{}, { isReady: false, annotations, pool: { shared: 'primary' } }])
-    assert.equal(plan({ pods, config, ...given }).vips[0]?.egress?.members, undefined);
-  assert.equal(commandFormat(plan({ pods, isReady: false }).command), 10);
+    assert.equal(plan({ pods, ...given }).vips[0]?.egress?.members, undefined);
 });
 
 test("the holder's reports become Events", () => {

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import type { Allocation, SetAllocations } from '../../../src/cluster/state/services.ts';
 import type { Api } from '../../../src/services/controller/client.ts';
@@ -84,7 +83,7 @@ test('a new leader watches a deleted Node that still has a ready endpoint', () =
   ]);
 });
 
-test('findings about Nodes are replicated, but only once all members understand them', () => {
+test('findings about Nodes are replicated', () => {
   const deadNodes = { ...allAlive, suspected: ['n2'] };
   const deadEndpoints = [{ node: 'n2', count: 1, addresses: ['10.0.0.200'] }];
   for (const [nodes, more, expected] of [
@@ -94,8 +93,6 @@ test('findings about Nodes are replicated, but only once all members understand 
     const command = defined(findingsCommand(nodes, more), 'findings');
     assert.deepEqual(command.findings, { ...noFindings, ...expected });
     assert.deepEqual(decodeCommand(encodeCommand(command)), command);
-    assert.equal(commandFormat(command), 10);
-    assert.equal(findingsCommand(nodes, { ...more, format: 9 }), undefined);
   }
   assert.equal(findingsCommand([1, 2]), undefined);
   assert.equal(findingsCommand([]), undefined);

@@ -9,7 +9,6 @@ import type { Host } from '../../../src/cluster/grants/host.ts';
 import { place } from '../../../src/cluster/grants/placement.ts';
 import type { Probe, ProbeOutcome } from '../../../src/cluster/service-probes.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { linkPaths } from '../../../src/cluster/state/link-test.ts';
 import { probeFailureOf } from '../../../src/cluster/state/probes.ts';
 import {
@@ -108,7 +107,6 @@ class Model {
           grantMs: null,
           probes,
         };
-        assert.equal(commandFormat(command), 9);
         this.commits++;
         this.#apply(decodeCommand(encodeCommand(command)) as PlaceVips);
         this.#place();
@@ -494,13 +492,4 @@ test('`probe: false` stops the probes and drops the findings', async () => {
   model.state = { ...state, spec: { ...state.spec, pools: [{ ...pool, probe: false }] } };
   await model.clock.advance(5_000);
   assert.deepEqual([model.sent, model.failures()], [sent, []]);
-});
-
-test('nothing is probed while a member has an older state format', () => {
-  const { state } = new Model(3, 1);
-  const members = state.members.map((it) => (it.id === 'm2' ? { ...it, formatVersion: 8 } : it));
-  assert.deepEqual(
-    [Monitor.isNeeded(state), Monitor.isNeeded({ ...state, members })],
-    [true, false],
-  );
 });

@@ -9,7 +9,6 @@ import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { apply } from '../../../src/cluster/state/apply.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
 import type { Command } from '../../../src/cluster/state/command.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import { resourceDefinitions } from '../../../src/services/resources/definitions.ts';
 import { specSchemas } from '../../../src/services/resources/gen/schemas.ts';
@@ -112,7 +111,6 @@ test('neither owner overwrites the other', () => {
   const tor = { ...router, passwordSecret: { namespace: 'a', name: 'b' } };
   const { resources } = plan({ a: pool('10.0.1.0/24') }, { tor });
   const command: Command = { type: 'set-resources', ...resources };
-  assert.equal(commandFormat(command), 8);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
   const both = apply({ ...emptyState, spec: own, specRevision: 3 }, command, 5).state;
   assert.equal(both.specRevision, 3);
@@ -141,7 +139,7 @@ test('neither owner overwrites the other', () => {
   assert.deepEqual(apply(both, disconnect, 8).state.spec, own);
 });
 
-test('a BGPPeer with graceful restart waits until all members understand it', () => {
+test('a BGPPeer with graceful restart survives the log', () => {
   const peers = [{ name: 'tor', created: '', spec: { ...router, gracefulRestart: true } }];
   const input = {
     pools: [],
@@ -150,11 +148,9 @@ test('a BGPPeer with graceful restart waits until all members understand it', ()
     taken: takenBySpec(own),
     secretProblem: () => null,
   };
-  assert.match(`${refusals(planResources({ ...input, format: 11 }))}`, /upgrade all members/);
   const command: Command = {
     type: 'set-resources',
-    ...planResources({ ...input, format: 12 }).resources,
+    ...planResources(input).resources,
   };
-  assert.equal(commandFormat(command), 12);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
 });

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1Endpoint } from '@kubernetes/client-node';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import type { Allocation } from '../../../src/cluster/state/services.ts';
 import { encodeAnnouncements } from '../../../src/routing/bgp/updates.ts';
 import { placementFacts } from '../../../src/services/controller/placement-facts.ts';
@@ -35,20 +34,11 @@ test('a routed or shared VIP is idle only if none of its Services has a serving 
     assert.ok(vipOf(fields, { nodeName: 'n', conditions: { ready: false } }).isIdle);
     for (const endpoint of [{}, { nodeName: 'n' }, { nodeName: 'n', conditions: terminating }])
       assert.equal(vipOf(fields, endpoint).isIdle, undefined);
-    assert.equal(
-      commandFormat({
-        type: 'set-allocations',
-        put: [vipOf(fields)],
-        remove: [],
-        excludedIds: null,
-      }),
-      9,
-    );
   }
 });
 
-test('a shared AddressPool is refused if it cannot work, or while a member is too old', () => {
-  const refusalOf = (fields: object, hasOldMember = false): string =>
+test('a shared AddressPool is refused if it cannot work', () => {
+  const refusalOf = (fields: object): string =>
     planResources({
       pools: [
         { name: 'a', created: '', spec: { addresses: [address], shared: 'standby', ...fields } },
@@ -57,11 +47,8 @@ test('a shared AddressPool is refused if it cannot work, or while a member is to
       current: { pools: [], peers: [] },
       taken: { pools: [], peers: [], vips: [] },
       secretProblem: () => null,
-      format: hasOldMember ? 8 : 9,
     }).refusedPools.get('a')?.message ?? '';
   assert.equal(refusalOf({}), '');
-  assert.match(refusalOf({}, true), /need all members to be upgraded/);
-  assert.match(refusalOf({ shared: undefined, probe: false }, true), /probe.* need all members/);
   assert.match(refusalOf({ addresses: [], dhcp: true }), /needs fixed addresses/);
   assert.match(refusalOf({ announce: 'route' }), /needs announce: arp or bgp/);
 });

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
 import { noServices, type SetAllocations } from '../../../src/cluster/state/services.ts';
 import { spreadNodes } from '../../../src/cluster/state/spread.ts';
@@ -51,19 +50,14 @@ function allocate(policy: string, more: Partial<ControllerConfig> = {}): SetAllo
   );
 }
 
-test('a Local Service is spread by its endpoints, but not with mixed versions or BGP', () => {
+test('a Local Service is spread by its endpoints, but not with BGP', () => {
   const command = allocate('Local');
   assert.deepEqual(command.put[0]?.spread?.nodes, [
     { id: 'a', endpoints: 2 },
     { id: 'b', endpoints: 1 },
   ]);
-  assert.equal(commandFormat(command), 9);
   const routed: PoolSpec = { ...pool, interface: null, announce: 'bgp' };
-  const others = [
-    allocate('Cluster'),
-    allocate('Local', { findings: undefined, format: 8 }),
-    allocate('Local', { pools: [routed] }),
-  ];
+  const others = [allocate('Cluster'), allocate('Local', { pools: [routed] })];
   for (const { put } of others) assert.equal(put[0]?.spread, undefined);
 });
 

@@ -7,7 +7,6 @@ import { needsConfirmation } from '../../../src/cluster/spec/diff.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
-import { commandFormat } from '../../../src/cluster/state/command-format.ts';
 import {
   type ControllerFindings,
   noFindings,
@@ -79,9 +78,8 @@ function run(services: readonly Service[], given: Given = {}) {
   };
 }
 
-test('the field needs format 10, survives the codec, and is validated', () => {
+test('the field survives the codec, and is validated', () => {
   const command = { type: 'set-spec', spec, expectedRevision: null } as const;
-  assert.equal(commandFormat(command), 10);
   assert.deepEqual(decodeCommand(encodeCommand(command)), command);
   assert.deepEqual(specWith({ services: [] }), specWith({}));
   assert.throws(() => specWith({ services: ['web'] }), /NAMESPACE\/NAME/);
@@ -102,7 +100,6 @@ test('the VIP is recorded, but never allocated, so no grant can cover it', () =>
     commands.find(({ findings }) => findings?.vipServices),
     'the record',
   );
-  assert.equal(commandFormat(record), 10);
   assert.deepEqual(decodeCommand(encodeCommand(record)), record);
 });
 
@@ -149,7 +146,6 @@ test('IPVS mode is remembered until kube-proxy shows another, or the cluster is 
   const services = [service('a')];
   const { findings, commands } = run(services, { isIpvsMode: true });
   const record = defined(commands.at(-1), 'the record');
-  assert.equal(commandFormat(record), 11);
   assert.deepEqual(decodeCommand(encodeCommand(record)), record);
 
   const rebooted = run(services, { findings, isIpvsMode: null });
