@@ -190,11 +190,12 @@ function localVips({ vip, placed, observed, availability }: LocalSources): reado
   });
 }
 
-function contact({ connected, lastHeardMs }: PeerView): PeerContact {
+function contact({ connected, isDenied, lastHeardMs }: PeerView): PeerContact {
   return {
     // Followers exchange no messages with each other, so an open connection is the only evidence
     // that a peer is reachable.
     reachable: connected,
+    ...(isDenied && { isDenied }),
     lastContactMs: lastHeardMs === null ? null : Math.round(lastHeardMs),
   };
 }

@@ -140,11 +140,12 @@ function isCheckDenied({ reason }: LocalBackend): boolean {
 }
 
 /**
- * Reports the health checks and the tests of VIPs whose connections this host forbids. Their
- * failure is no fault of the servers or of the network, so no other finding mentions it.
+ * Reports the connections to members, backends and VIPs that this host forbids. Their failure is no
+ * fault of the servers or of the network, so no other finding mentions it.
  */
-export function deniedConnections({ name, frontends, vips }: LocalFacts): Detection[] {
+export function deniedConnections({ name, contacts, frontends, vips }: LocalFacts): Detection[] {
   const targets = [
+    ...([...contacts.values()].some((it) => it.isDenied) ? ['other members'] : []),
     ...frontends.flatMap((it) =>
       it.backends.some(isCheckDenied) ? `the backends of ${it.name}` : [],
     ),

@@ -66,6 +66,8 @@ export interface LocalFrontend {
 
 export interface PeerContact {
   readonly reachable: boolean;
+  /** Set if a policy of this host forbids connections to the peer. */
+  readonly isDenied?: true;
   /** Time since the last message from the peer; null if there was none. */
   readonly lastContactMs: number | null;
 }

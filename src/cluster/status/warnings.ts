@@ -123,7 +123,7 @@ function detect(
   return [
     ...(view.quorum ? [] : [noQuorum(facts, members, areServicesDown)]),
     ...lanFaults(view.state),
-    ...unreachableMembers(undiverged),
+    ...unreachableMembers(undiverged.filter(({ id }) => !local.contacts.get(id)?.isDenied)),
     ...deniedConnections(local),
     ...backendFaults(local, view.state.spec),
     ...dataPathFaults(local, local.frontends),

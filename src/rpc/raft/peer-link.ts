@@ -6,8 +6,10 @@
  * off. So when several messages have gone unanswered for a second, the control and log streams
  * reconnect. This restores contact soon after the peer returns.
  */
+
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
+import { isDenial } from '../../base/tcp-probe.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
 import type { TimeValidity } from '../../pki/inspect.ts';
 import type { InstallSnapshot, Message } from '../../raft/message.ts';
@@ -63,6 +65,7 @@ export class PeerLink {
   #unansweredSince: Millis | null = null;
   #unanswered = 0;
   #isRefused = false;
+  #isDenied = false;
 
   constructor(options: PeerLinkOptions) {
     this.peer = options.peer;
@@ -91,6 +94,11 @@ export class PeerLink {
    */
   get isRefused(): boolean {
     return this.#isRefused && !this.connected;
+  }
+
+  /** Whether a policy of this host forbade the last attempt to connect. */
+  get isDenied(): boolean {
+    return this.#isDenied && !this.connected;
   }
 
   /** When the peer's last message arrived; null if none has. */
@@ -183,6 +191,7 @@ export class PeerLink {
       onLost: onUnreachable,
       onFailure: (error) => {
         if (kind === 'control') this.#isRefused = 'code' in error && error.code === 'ECONNREFUSED';
+        if (kind === 'control') this.#isDenied = isDenial(error);
         onFailure(error);
       },
     });

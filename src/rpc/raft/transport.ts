@@ -74,6 +74,8 @@ export interface PeerView {
   readonly connected: boolean;
   /** The peer's host is up, but refuses connections to the agent's port. */
   readonly isRefused: boolean;
+  /** Set if a policy of this host forbids connections to the peer. */
+  readonly isDenied?: true;
   /** The time since the peer's last message; null if there has been none. */
   readonly lastHeardMs: Millis | null;
 }
@@ -158,6 +160,7 @@ export class RaftTransport implements Transport {
       address: link.peer.address,
       connected: link.connected,
       isRefused: link.isRefused,
+      ...(link.isDenied && { isDenied: true }),
       lastHeardMs: link.lastHeard === null ? null : now - link.lastHeard,
     }));
   }

@@ -79,4 +79,11 @@ test("a policy that denies the agents' connections is named, and nothing else is
     const { stdout } = await host.cli(['status']);
     assert.doesNotMatch(stdout, /switch port|kubeadm init|cannot reach/);
   }
+
+  const follower = (await cluster.leader())?.name === 'n3' ? lab.host('n2') : lab.host('n3');
+  await follower.stopAgent();
+  follower.agentWrapper = [process.execPath, onlyPort, '1'];
+  await follower.startAgent();
+  const { warnings } = await untilStatus(follower, denial(follower.name, 'other members'));
+  assert.doesNotMatch(`${warnings}`, /is not reachable/);
 });
