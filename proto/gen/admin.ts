@@ -287,6 +287,13 @@ export interface SetMemberRequest {
 export interface SetMemberReply {
   name: string;
   changed: boolean;
+  /** The Service VIPs that stay on a drained member, because no other member can serve them. */
+  keptVips: SetMemberReply_KeptVip[];
+}
+
+export interface SetMemberReply_KeptVip {
+  address: string;
+  services: string[];
 }
 
 export interface SavedSnapshot {
@@ -3236,7 +3243,7 @@ export const SetMemberRequest: MessageFns<SetMemberRequest> = {
 };
 
 function createBaseSetMemberReply(): SetMemberReply {
-  return { name: "", changed: false };
+  return { name: "", changed: false, keptVips: [] };
 }
 
 export const SetMemberReply: MessageFns<SetMemberReply> = {
@@ -3246,6 +3253,9 @@ export const SetMemberReply: MessageFns<SetMemberReply> = {
     }
     if (message.changed !== false) {
       writer.uint32(16).bool(message.changed);
+    }
+    for (const v of message.keptVips) {
+      SetMemberReply_KeptVip.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -3277,6 +3287,71 @@ export const SetMemberReply: MessageFns<SetMemberReply> = {
             }
 
             message.changed = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.keptVips.push(SetMemberReply_KeptVip.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSetMemberReply_KeptVip(): SetMemberReply_KeptVip {
+  return { address: "", services: [] };
+}
+
+export const SetMemberReply_KeptVip: MessageFns<SetMemberReply_KeptVip> = {
+  encode(message: SetMemberReply_KeptVip, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.address !== "") {
+      writer.uint32(10).string(message.address);
+    }
+    for (const v of message.services) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SetMemberReply_KeptVip {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSetMemberReply_KeptVip();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.services.push(reader.string());
             continue;
           }
         }

@@ -322,7 +322,11 @@ export interface SetMember {
   id: string;
   priority?: number | undefined;
   address?: string | undefined;
-  draining?: boolean | undefined;
+  draining?:
+    | boolean
+    | undefined;
+  /** Since format 13. */
+  isDrainForced: boolean;
 }
 
 export interface AddToken {
@@ -427,6 +431,8 @@ export interface Member {
   replacedBy: string;
   /** The ID of the first member on this host; empty for this one. Since format 11. */
   hostId: string;
+  /** The drain also takes down the VIPs that no other member can serve. Since format 13. */
+  isDrainForced: boolean;
 }
 
 export interface Token {
@@ -2363,7 +2369,7 @@ export const UpdateMember: MessageFns<UpdateMember> = {
 };
 
 function createBaseSetMember(): SetMember {
-  return { id: "", priority: undefined, address: undefined, draining: undefined };
+  return { id: "", priority: undefined, address: undefined, draining: undefined, isDrainForced: false };
 }
 
 export const SetMember: MessageFns<SetMember> = {
@@ -2379,6 +2385,9 @@ export const SetMember: MessageFns<SetMember> = {
     }
     if (message.draining !== undefined) {
       writer.uint32(32).bool(message.draining);
+    }
+    if (message.isDrainForced !== false) {
+      writer.uint32(40).bool(message.isDrainForced);
     }
     return writer;
   },
@@ -2426,6 +2435,14 @@ export const SetMember: MessageFns<SetMember> = {
             }
 
             message.draining = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isDrainForced = reader.bool();
             continue;
           }
         }
@@ -3145,6 +3162,7 @@ function createBaseMember(): Member {
     restricted: false,
     replacedBy: "",
     hostId: "",
+    isDrainForced: false,
   };
 }
 
@@ -3200,6 +3218,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.hostId !== "") {
       writer.uint32(370).string(message.hostId);
+    }
+    if (message.isDrainForced !== false) {
+      writer.uint32(376).bool(message.isDrainForced);
     }
     return writer;
   },
@@ -3351,6 +3372,14 @@ export const Member: MessageFns<Member> = {
             }
 
             message.hostId = reader.string();
+            continue;
+          }
+          case 47: {
+            if (tag !== 376) {
+              break;
+            }
+
+            message.isDrainForced = reader.bool();
             continue;
           }
         }

@@ -51,6 +51,7 @@ import type {
   MemberCaRequest,
   MemberRemoveRequest,
   MemberSetRequest,
+  MemberSetResult,
   Operations,
   PromotedMember,
   RebalanceRequest,
@@ -118,11 +119,10 @@ export class Control implements Operations {
     return promoteMember(this.#ports.node, name);
   }
 
-  async setMember(
-    request: MemberSetRequest,
-  ): Promise<{ readonly name: string; readonly changed: boolean }> {
+  async setMember(request: MemberSetRequest): Promise<MemberSetResult> {
     await requireKnowingLeader(this.#ports);
-    return setMember(this.#ports.node, request);
+    const { node, grantor } = this.#ports;
+    return setMember(node, request, grantor?.hosts(node.view()));
   }
 
   canStop(name: string | null): Promise<Verdict> {

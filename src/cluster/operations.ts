@@ -148,10 +148,24 @@ export interface MemberSetRequest {
   readonly priority: number | null;
   /** The new `host:port` of a member that has moved. */
   readonly address: string | null;
-  /** A drained member votes and holds no VIP. */
+  /** A drained member votes, and holds only the Service VIPs that no other member can serve. */
   readonly draining: boolean | null;
-  /** Drain it even if no other member can hold the VIP. */
+  /** Drain it even if that takes a VIP down, because no other member can hold the VIP. */
   readonly force: boolean;
+}
+
+/** A Service VIP that stays on a drained member. */
+export interface KeptVip {
+  readonly address: string;
+  /** `namespace/name`. */
+  readonly services: readonly string[];
+}
+
+export interface MemberSetResult {
+  readonly name: string;
+  readonly changed: boolean;
+  /** Absent rather than empty. */
+  readonly keptVips?: readonly KeptVip[];
 }
 
 /** The replicated state at one index, encoded as in a Raft snapshot. */
@@ -292,9 +306,7 @@ export interface Operations
   removeMember(request: MemberRemoveRequest): Promise<{ readonly removed: string }>;
   /** Promotes a learner now, without waiting for an odd number of voters. */
   promoteMember(name: string): Promise<PromotedMember>;
-  setMember(
-    request: MemberSetRequest,
-  ): Promise<{ readonly name: string; readonly changed: boolean }>;
+  setMember(request: MemberSetRequest): Promise<MemberSetResult>;
   /** Whether `name` (null: the receiving node) can stop without losing the quorum or the VIP. */
   canStop(name: string | null): Promise<Verdict>;
   /**

@@ -112,8 +112,12 @@ export class SimServices {
         allowed.length > 0 || !kept.includes(address) || members.some((it) => it.id === id);
       const [holder, second] = this.holders(address).filter(counts);
       if (second !== undefined) return `${address} is held by ${holder} and ${second}`;
+      // A drained member keeps a VIP that has nowhere else to go.
+      const isKept = members.some(({ id, draining }) => id === holder && draining);
       const isRight =
-        holder === undefined ? allowed.length === 0 : allowed.some(({ id }) => id === holder);
+        allowed.length === 0
+          ? holder === undefined || isKept
+          : allowed.some(({ id }) => id === holder);
       if (!isRight) return `${address} is held by ${holder ?? 'no host'}`;
     }
     return null;

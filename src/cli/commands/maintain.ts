@@ -26,6 +26,7 @@ import { caRemedy } from '../../cluster/status/ca-remedy.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import { connectionsTo } from '../rebalance/connections.ts';
 import { waitForYes } from '../stop-turn.ts';
+import { keptVipsText } from './member.ts';
 
 interface MaintainOptions extends OutputOptions {
   readonly wait: string;
@@ -177,7 +178,8 @@ async function drainMember(
   draining: boolean,
 ): Promise<void> {
   const request = { name, draining, priority: null, address: null, force: false };
-  await withAgent(context, options, (agent) => agent.setMember(request));
+  const result = await withAgent(context, options, (agent) => agent.setMember(request));
+  if (result.keptVips !== undefined) context.terminal.err(keptVipsText(result));
 }
 
 /**

@@ -14,7 +14,7 @@ import {
 } from '../../cli-common/context.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue, endpointValue, integerValue } from '../../cli-common/values.ts';
-import type { MemberSetRequest } from '../../cluster/operations.ts';
+import type { MemberSetRequest, MemberSetResult } from '../../cluster/operations.ts';
 import { DEFAULT_GRPC_PORT, formatEndpoint } from '../../config/endpoint.ts';
 import { memberTable } from '../status-text.ts';
 import { reserveStop } from '../stop-turn.ts';
@@ -135,10 +135,10 @@ function registerChanges(member: Command, context: Context, done: Done): void {
     );
 
   withOutput(
-    member.command('drain').description('move all VIPs away from a member, and keep them away'),
+    member.command('drain').description('move a member’s VIPs to others, and keep them away'),
   )
     .argument('<name>')
-    .option('--force', 'even if no other member can hold the VIP')
+    .option('--force', 'also take down the VIPs that no other member can serve')
     .action(
       done(async (name: string, options: ForceOptions) => {
         const force = options.force === true;
@@ -184,6 +184,16 @@ async function change(
 ): Promise<0> {
   const result = await withAgent(context, options, (agent) => agent.setMember(request));
   const text = result.changed ? `${result.name} updated` : `${result.name} unchanged`;
-  print(context, options, result, `${text}\n`);
+  print(context, options, result, `${text}\n${keptVipsText(result)}`);
   return 0;
+}
+
+/** Names the Service VIPs that stay on a drained member; empty if there are none. */
+export function keptVipsText({ name, keptVips = [] }: MemberSetResult): string {
+  if (keptVips.length === 0) return '';
+  const lines = keptVips.map(({ address, services }) => `  ${address} (${services.join(', ')})\n`);
+  return (
+    `These VIPs stay on ${name} until another member can serve them:\n${lines.join('')}` +
+    `To take them down instead, run \`holdfast member drain ${name} --force\`.\n`
+  );
 }

@@ -56,6 +56,7 @@ type Vip = ServedVip & Pick<Allocation, 'nodeScores'>;
  */
 export class Candidates {
   readonly #hosts: ReadonlyMap<NodeId, Host>;
+  readonly #nodeIds: readonly NodeId[];
   readonly #statesOf: StatesOf;
   readonly #loads = new Map<NodeId, number>();
   /** The members whose Node has the label that excludes it from load balancers. */
@@ -68,6 +69,7 @@ export class Candidates {
     this.#hosts = new Map(
       [...hosts].filter(([id]) => nodeIds.length === 0 || nodeIds.includes(id)),
     );
+    this.#nodeIds = nodeIds;
     this.#statesOf = statesFrom(services, hosts);
     this.#excluded = new Set(excludedIds);
     for (const { owner, revoked } of assignments.values()) if (!revoked) this.add(owner, 1);
@@ -110,7 +112,37 @@ export class Candidates {
   }
 
   #accepts(id: NodeId, vip: Vip, how: 'keeps' | 'takes' = 'keeps'): boolean {
-    return treatment(this.#statesOf(id, vip), how) !== 'no';
+    const answer = treatment(this.#statesOf(id, vip), how);
+    if (answer !== 'last') return answer === '-';
+    return how === 'keeps' ? !this.#hasRelief(id, vip) : this.#hasNoOtherPlace(vip);
+  }
+
+  /**
+   * Whether another member could serve the VIP now, in place of its drained holder `id`. A member
+   * that drops the traffic or has no BGP session counts only if the holder has the same fault.
+   */
+  #hasRelief(id: NodeId, vip: Vip): boolean {
+    const serves = (member: NodeId): boolean =>
+      this.#ownRank(member, vip) < Rank.drops && this.#routeRank(member, vip).current < UNROUTED;
+    return [...this.#hosts.keys()].some(
+      (other) =>
+        treatment(this.#statesOf(other, vip), 'takes') === '-' && (serves(other) || !serves(id)),
+    );
+  }
+
+  /**
+   * Whether a drained member may be given the VIP, as after a restart of its agent. Every Node must
+   * be drained or unfit for the VIP. A Node whose agent is merely away rules this out, because its
+   * kernel may still answer for the VIP (../state/sole-vips.ts).
+   */
+  #hasNoOtherPlace(vip: Vip): boolean {
+    const isRuledOut = (id: NodeId): boolean => {
+      const lasting = this.#statesOf(id, vip).filter(
+        (state) => state !== 'agent-away' && state !== 'stopping',
+      );
+      return treatment(lasting, 'keeps') !== '-';
+    };
+    return this.#nodeIds.length > 0 && this.#nodeIds.every(isRuledOut);
   }
 
   /**
@@ -170,9 +202,10 @@ export class Candidates {
 
   /**
    * Whether moving the VIP from its holder `from` to the member `to` is a gain: `to` must be
-   * healthy, and must win the comparison with `from`.
+   * healthy and not drained, and must win the comparison with `from`.
    */
   improves(from: NodeId, to: NodeId, vip: Vip): boolean {
+    if (treatment(this.#statesOf(to, vip), 'takes') !== '-') return false;
     const target = this.candidate(to, vip);
     return target.rank === Rank.forwards && isBetter(target, this.asHolder(from, vip));
   }

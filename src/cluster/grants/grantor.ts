@@ -204,7 +204,7 @@ export class Grantor {
     // only if the endpoint has answered on some member of this cluster.
     const expectsProxy =
       hasSeenProxy(state) || ledger.anyProxyIs(['starting', 'ready', 'failing'], atMs);
-    for (const { id, joinsAs, draining } of state.members) {
+    for (const { id, joinsAs, draining, isDrainForced } of state.members) {
       const proxy = ledger.proxy(id);
       const isNodeReady = state.kubernetes === undefined || !notReadyIds.includes(id);
       // Until the member has reported to this leader, use what an earlier leader recorded in the
@@ -221,6 +221,7 @@ export class Grantor {
         stability,
         refuses: new Set(ledger.refuses(id)),
         isDrained: draining,
+        isDrainForced,
         fault,
         unserved: new Set(unserved),
         routeRanks,

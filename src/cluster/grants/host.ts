@@ -38,6 +38,7 @@ export interface Host extends Marks {
   /** The addresses and pool names that the member cannot hold, or {@link allVips}. */
   readonly refuses: ReadonlySet<string>;
   readonly isDrained?: boolean;
+  readonly isDrainForced?: true | undefined;
   /** What is wrong with the member's service proxy or Node; null if both are healthy. */
   readonly fault: ForwardingFault | null;
   /**

@@ -6,13 +6,26 @@
 import { OperatingError } from '../../base/errors.ts';
 import { PRIORITY_LIMIT } from '../../raft/roles/election-timer.ts';
 import type { NodeId } from '../../raft/types.ts';
+import type { Host } from '../grants/host.ts';
+import { keptVips } from '../grants/kept-vips.ts';
 import type { ClusterNode } from '../node/node.ts';
-import type { MemberRemoveRequest, MemberSetRequest, PromotedMember } from '../operations.ts';
-import { notLeader, wouldLoseQuorum } from '../refusals.ts';
+import type {
+  MemberRemoveRequest,
+  MemberSetRequest,
+  MemberSetResult,
+  PromotedMember,
+} from '../operations.ts';
+import { notLeader, versionTooLow, wouldLoseQuorum } from '../refusals.ts';
 import { badRequest } from '../requests.ts';
 import { isLastVoter, lastVoter } from '../state/apply.ts';
+import { commandFormat } from '../state/command-format.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
-import { type ClusterState, type Member, memberByName } from '../state/state.ts';
+import {
+  type ClusterState,
+  clusterFormatVersion,
+  type Member,
+  memberByName,
+} from '../state/state.ts';
 import { addressProblem, refuseVipAsAddress } from './admission.ts';
 import { refuseForeignHost } from './member-hosts.ts';
 import { bestSuccessor, isCaughtUp, MAX_VOTERS } from './promotion.ts';
@@ -87,11 +100,15 @@ function voterWarnings(voters: number): readonly string[] {
   return warnings;
 }
 
-/** @throws OperatingError (as a rejection) bad-request, member-alive, nobody-else, a proposal's */
+/**
+ * @param hosts the live members, from which a drain tells which Service VIPs stay
+ * @throws OperatingError (as a rejection) bad-request, member-alive, nobody-else, a proposal's
+ */
 export async function setMember(
   node: ClusterNode,
   request: MemberSetRequest,
-): Promise<{ readonly name: string; readonly changed: boolean }> {
+  hosts: ReadonlyMap<NodeId, Host> | null = null,
+): Promise<MemberSetResult> {
   const { state } = node.view();
   const { name, priority, address, draining, force } = request;
   const member = memberNamed(state, name);
@@ -99,15 +116,22 @@ export async function setMember(
     throw badRequest(`a priority is a number from ${-PRIORITY_LIMIT} to ${PRIORITY_LIMIT}`);
   }
   if (address !== null && address !== member.address) checkMove(node, member, address);
+  const plain = { type: 'set-member', id: member.id, priority, address, draining } as const;
+  const forced = { ...plain, isDrainForced: true } as const;
+  const wasForced = member.draining && member.isDrainForced === true;
+  const kept = draining === true && !wasForced ? keptVips(state, hosts, member.id) : [];
+  // Older members cannot record the force, which matters only if a VIP would stay.
+  const version = clusterFormatVersion(state);
+  const isForced = force && draining === true && commandFormat(forced) <= version;
+  if (force && !isForced && kept.length > 0) throw versionTooLow(forced, version);
   if (draining === true && !member.draining && member.id === node.view().selfId) {
     const successor = bestSuccessor(node.raftStatus(), state);
     const holdsVip = state.spec.vips.length > 0;
     if (successor === null && holdsVip && !force) throw noSuccessor(name);
     if (successor !== null) await handOver(node, 'it is being drained');
   }
-  const command = { type: 'set-member', id: member.id, priority, address, draining } as const;
-  const { changed } = await node.propose(command);
-  return { name, changed };
+  const { changed } = await node.propose(isForced ? forced : plain);
+  return { name, changed, ...(!isForced && kept.length > 0 && { keptVips: kept }) };
 }
 
 /**

@@ -409,13 +409,18 @@ function setMember(state: ClusterState, command: SetMember, index: number): Appl
   const { priority, address, draining } = command;
   const duplicate = state.members.find((each) => each !== before && each.address === address);
   if (duplicate !== undefined) return refused(state, addressTaken(duplicate));
+  // A forced drain lasts until the member is undrained, even if a drain without force follows.
+  const { isDrainForced: wasForced, ...rest } = before;
+  const isDrainForced =
+    command.isDrainForced ?? (before.draining && draining !== false && wasForced);
   const after: Member = {
-    ...before,
+    ...rest,
+    ...(isDrainForced && { isDrainForced }),
     priority: priority ?? before.priority,
     address: address ?? before.address,
     draining: draining ?? before.draining,
   };
-  if (JSON.stringify(after) === JSON.stringify(before)) return done(state, index, false);
+  if (sameData(after, before)) return done(state, index, false);
   const members = state.members.map((member) => (member === before ? after : member));
   return done({ ...state, members }, index);
 }

@@ -85,6 +85,7 @@ export function encodeState(state: ClusterState): Uint8Array {
       macs: [...member.macs],
       poolMacs: [...(member.poolMacs ?? [])],
       restricted: member.restricted === true,
+      isDrainForced: member.isDrainForced === true,
       replacedBy: member.replacedBy ?? '',
       hostId: member.hostId ?? '',
     })),
@@ -109,15 +110,18 @@ export function decodeState(bytes: Uint8Array): ClusterState {
       clusterName: state.clusterName,
       spec: specFromProto(defined(state.spec, 'spec')),
       specRevision: state.specRevision,
-      members: state.members.map(({ restricted, replacedBy, hostId, poolMacs, ...member }) => ({
-        ...member,
-        ...(poolMacs.length > 0 && { poolMacs }),
-        ...(restricted ? { restricted } : {}),
-        ...(replacedBy === '' ? {} : { replacedBy }),
-        ...(hostId === '' ? {} : { hostId }),
-        role: enumName(roles, member.role, 'member role'),
-        joinsAs: enumName(joinRoles, member.joinsAs, 'joining role'),
-      })),
+      members: state.members.map(
+        ({ restricted, replacedBy, hostId, poolMacs, isDrainForced, ...member }) => ({
+          ...member,
+          ...(isDrainForced && { isDrainForced }),
+          ...(poolMacs.length > 0 && { poolMacs }),
+          ...(restricted ? { restricted } : {}),
+          ...(replacedBy === '' ? {} : { replacedBy }),
+          ...(hostId === '' ? {} : { hostId }),
+          role: enumName(roles, member.role, 'member role'),
+          joinsAs: enumName(joinRoles, member.joinsAs, 'joining role'),
+        }),
+      ),
       removedIds: state.removedIds,
       removedMacs: state.removedMacs,
       tokens: state.tokens.map(tokenFromProto),
@@ -255,6 +259,7 @@ function kindOf(command: Command): Kind {
         priority: priority ?? undefined,
         address: address ?? undefined,
         draining: draining ?? undefined,
+        isDrainForced: command.isDrainForced === true,
       };
       return { $case: 'setMember', value };
     }
@@ -328,8 +333,9 @@ function commandFrom(kind: Kind): Command {
       };
     }
     case 'setMember': {
-      const { id, priority = null, address = null, draining = null } = kind.value;
-      return { type: 'set-member', id, priority, address, draining };
+      const { id, priority = null, address = null, draining = null, isDrainForced } = kind.value;
+      const force = isDrainForced && { isDrainForced };
+      return { type: 'set-member', id, priority, address, draining, ...force };
     }
     case 'addToken': {
       const token = tokenFromProto(defined(kind.value.token, 'token'));

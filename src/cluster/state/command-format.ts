@@ -45,6 +45,7 @@ function poolRules(format: number): readonly Rule[] {
  */
 export const unreleased: readonly Rule[] = [
   ...poolRules(13),
+  rule(13, 'set-member', ({ isDrainForced }) => isDrainForced),
   rule(13, 'set-allocations', ({ put }) =>
     put.some(
       (it) => (it.arrivalOrder ?? it.retainedFor ?? it.admissionHash ?? it.isLeased) !== undefined,

@@ -87,6 +87,8 @@ export interface SetMember {
   readonly priority: number | null;
   readonly address: string | null;
   readonly draining: boolean | null;
+  /** Only with `draining: true`. Added in version 13 of the state format. */
+  readonly isDrainForced?: true;
 }
 
 export interface RotateCa {

@@ -21,19 +21,27 @@ import type { ClusterState } from './state.ts';
  * other member qualifies.
  *
  * - `takes`, `keeps`: the leader may assign the VIP to the member, or may leave it there.
+ *   candidates.ts says when another member qualifies ahead of one that has `last`.
  * - `forwards`: the member delivers the traffic to the pods. The leader prefers `-` to `maybe`, and
  *   `maybe` to `no`. But even `no` holds the VIP if there is no better member.
  * - `ecmp`: the member announces the VIP's route, although the VIP is not assigned to it.
  * - `spread`: the holder spreads new connections to the member.
  * - `relieves`: the member makes a stand-in needless (stand-ins.ts). `ecmp` means in ECMP mode.
  * - `adopts`: the member adopts the VIP while there is no quorum. `late` comes before `last`.
- * - `probed`: the Service probe tests the member. `spread` means for its spread connections only.
+ * - `probed`: the Service probe tests the member. `spread` means for its spread connections only,
+ *   and `holder` means also for a VIP that it holds.
  */
 // biome-ignore format: the table's columns
 const COLUMNS = {
   takes: 0, keeps: 1, forwards: 2, ecmp: 3, spread: 4, relieves: 5, adopts: 6, probed: 7,
 } as const;
-export const STRICTNESS = { '-': 0, maybe: 1, ecmp: 1, spread: 1, late: 1, last: 2, no: 3 };
+// biome-ignore format: equally strict answers share a line
+export const STRICTNESS = {
+  '-': 0,
+  maybe: 1, ecmp: 1, late: 1, holder: 1,
+  last: 2, spread: 2,
+  no: 3,
+};
 
 // biome-ignore format: a table
 const TREATMENTS = {
@@ -62,7 +70,8 @@ const TREATMENTS = {
   'fails-probe':      ['-',    '-',    'no',    'no',   'no',   'no',    'last', '-'     ],
   'ignores-arp':      ['-',    '-',    'no',    '-',    '-',    'no',    'last', '-'     ],
   // An operator's choices. For the leader, the last two only break ties (placement-order.ts).
-  drained:            ['no',   'no',   '-',     'no',   'last', 'no',    'no',   'spread'],
+  'force-drained':    ['no',   'no',   '-',     'no',   'last', 'no',    'no',   'spread'],
+  drained:            ['last', 'last', '-',     'no',   'last', 'no',    'no',   'holder'],
   cordoned:           ['-',    '-',    '-',     '-',    'last', 'ecmp',  '-',    '-'     ],
   excluded:           ['-',    '-',    '-',     'last', 'last', 'ecmp',  'late', '-'     ],
 } as const satisfies Readonly<Record<string, readonly Answer[]>>;
@@ -91,6 +100,7 @@ export const reasons: Readonly<Record<ServingState, string>> = {
   avoided: 'its service proxy or its Node is not ready',
   'fails-probe': 'it fails the Service probe',
   'ignores-arp': 'it fails the Service probe',
+  'force-drained': 'it is drained',
   drained: 'it is drained',
   cordoned: 'its Node is cordoned',
   excluded: 'its Node is labeled exclude-from-external-load-balancers',
@@ -148,7 +158,7 @@ export function statesFrom(
     if (failure !== undefined) states.push(failure.kind === 'syn' ? 'fails-probe' : 'ignores-arp');
     if (link && !link.path.carriesNew)
       states.push(link.path.fault ? 'path-blocked' : 'path-untested');
-    if (member?.isDrained) states.push('drained');
+    if (member?.isDrained) states.push(member.isDrainForced ? 'force-drained' : 'drained');
     if (member?.isCordoned) states.push('cordoned');
     if (excludedIds.size > 0 && excludedIds.has(id)) states.push('excluded');
     return states;
@@ -167,12 +177,12 @@ export function recordedStates(state: Records): StatesOf {
   if (known !== undefined) return known;
   const { members, kubernetes, services = noServices } = state;
   const evidence = new Map<NodeId, Evidence>();
-  for (const { id, joinsAs, draining } of members) {
+  for (const { id, joinsAs, draining, isDrainForced } of members) {
     if (joinsAs === 'witness') continue;
     const impaired = services.forwarding?.impaired.find((it) => it.id === id);
     const isCordoned = nodeStateOf(kubernetes, id) === 'cordoned';
     const unserved = new Set(impaired?.unserved);
-    evidence.set(id, { ...impaired, unserved, isDrained: draining, isCordoned });
+    evidence.set(id, { ...impaired, unserved, isDrained: draining, isDrainForced, isCordoned });
   }
   const statesOf = statesFrom(services, evidence, 'not-a-node');
   recorded.set(state, statesOf);

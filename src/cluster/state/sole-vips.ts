@@ -6,7 +6,7 @@
 import type { Millis, NodeId } from '../../raft/types.ts';
 import type { Allocation } from './services.ts';
 import { recordedStates, treatment } from './serving.ts';
-import type { ClusterState, Member } from './state.ts';
+import type { ClusterState } from './state.ts';
 
 /**
  * How long a sole VIP stays up after its agent has stopped. This is long enough for an upgrade that
@@ -16,7 +16,8 @@ export const SOLE_MS: Millis = 600_000;
 
 /**
  * Returns a function that gives the only member that can hold a VIP, or null if the VIP is not
- * sole. A member that is down still counts as able to hold it.
+ * sole. A member that is down still counts as able to hold it. A drained member counts only if all
+ * others that could hold the VIP are drained too.
  */
 export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | null {
   // Routed pools are left out, because their routes end with the agent. Shared pools are left out,
@@ -28,9 +29,9 @@ export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | 
   );
   const statesOf = recordedStates(state);
   return (vip) => {
-    const mayHold = ({ id }: Member): boolean => treatment(statesOf(id, vip), 'keeps') === '-';
-    const first = pools.has(vip.pool) ? state.members.find(mayHold) : undefined;
-    if (first === undefined) return null;
-    return state.members.some((it) => it !== first && mayHold(it)) ? null : first.id;
+    if (!pools.has(vip.pool)) return null;
+    const answers = Map.groupBy(state.members, ({ id }) => treatment(statesOf(id, vip), 'keeps'));
+    const [first, second] = answers.get('-') ?? answers.get('last') ?? [];
+    return first === undefined || second !== undefined ? null : first.id;
   };
 }

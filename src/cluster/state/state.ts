@@ -55,8 +55,13 @@ export interface Member {
   readonly publicKeyHash: string;
   /** Higher is preferred as leader. */
   readonly priority: number;
-  /** Holds no VIP while set. */
+  /** While set, it holds no VIP, apart from the Service VIPs that no other member can serve. */
   readonly draining: boolean;
+  /**
+   * With `draining`: it does not hold those Service VIPs either. Added in version 13 of the state
+   * format.
+   */
+  readonly isDrainForced?: true;
   readonly version: string;
   readonly formatVersion: number;
   /** RFC 3339; empty while unknown. */

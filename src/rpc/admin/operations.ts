@@ -132,7 +132,13 @@ export const operations: { readonly [K in OperationName]: OperationRecord<K> } =
         { ...rest, priority, address, draining },
       ],
     },
-    reply: same,
+    reply: {
+      write: ({ keptVips = [], ...rest }) => ({
+        ...rest,
+        keptVips: keptVips.map(({ address, services }) => ({ address, services: [...services] })),
+      }),
+      read: ({ keptVips, ...rest }) => ({ ...rest, ...(keptVips.length > 0 && { keptVips }) }),
+    },
   },
   canStop: {
     access: 'read',

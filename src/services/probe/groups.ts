@@ -99,9 +99,11 @@ export function probeOf(
 export function isTarget(snapshot: Snapshot, id: NodeId, vip: Allocation): boolean {
   const { state, statesOf, isSilent } = snapshot;
   const probed = treatment(statesOf(id, vip), 'probed');
-  if (probed !== 'spread') return probed === '-';
+  if (probed === '-' || probed === 'no') return probed === '-';
+  const owner = state.services?.assignments.get(vip.address)?.owner;
+  if (probed === 'holder' && owner === id) return true;
   if (!vip.spread?.nodes.some((it) => it.id === id)) return false;
-  const holder = state.services?.assignments.get(vip.address)?.owner ?? id;
+  const holder = owner ?? id;
   return pathBetween(state.paths, vip, holder, id).carriesNew && !isSilent(vip.address, id);
 }
 

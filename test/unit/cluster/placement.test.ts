@@ -480,3 +480,61 @@ test('a VIP with egress stays with a pod that is not ready, until another one is
   assert.equal(pairOwners(settled(withPair(unready, ['n0']), hosts)), 'n0,n0');
   assert.equal(settled(withPair(unready, []), hosts).assignments.size, 0);
 });
+
+const drained: Host = { ...steady, isDrained: true };
+
+/** One VIP on n0, in a cluster of two Nodes. */
+function heldByFirst(localMembers: Allocation['localMembers']): ServiceState {
+  return settled({ ...allocated(1, localMembers), nodeIds: ['n0', 'n1'] }, hostsOf(1));
+}
+
+test('a drained member keeps a VIP until another member can serve it', () => {
+  const hosts = hostsOf(2).set('n0', drained);
+  const alone = heldByFirst(['n0']);
+  assert.equal(settled(alone, hosts), alone);
+
+  const both = { ...alone, allocations: allocated(1, ['n0', 'n1']).allocations };
+  const unrouted = { current: UNROUTED, asHolder: UNROUTED, asSuccessor: UNROUTED };
+  const obstacles: readonly Partial<Host>[] = [
+    { stability: 'unconfirmed' },
+    { fault: 'proxy-not-synced' },
+    { unserved: new Set(['10.1.0.0']) },
+    { refuses: new Set(['pool']) },
+    { refuses: new Set([allVips]) },
+    { routeRanks: new Map([['pool/4', unrouted]]) },
+    { isDrained: true },
+  ];
+  for (const obstacle of obstacles)
+    assert.equal(settled(both, new Map(hosts).set('n1', { ...steady, ...obstacle })), both);
+  assert.equal(settled(both, new Map([['n0', drained]])), both);
+  assert.deepEqual(loads(settled(both, hosts), hosts), [0, 1]);
+});
+
+test('a forced drain takes down a VIP that has nowhere to go', () => {
+  const hosts = hostsOf(2).set('n0', { ...drained, isDrainForced: true });
+  assert.deepEqual(loads(settled(heldByFirst(['n0']), hosts), hosts), [0, 0]);
+});
+
+test('a drained member gets such a VIP back after a restart of its agent', () => {
+  const hosts = hostsOf(2).set('n0', drained);
+  const away = settled(heldByFirst(['n0']), new Map([['n1', steady]]));
+  assert.deepEqual(
+    [loads(away, hosts), loads(settled(away, hosts), hosts)],
+    [
+      [0, 0],
+      [1, 0],
+    ],
+  );
+});
+
+test('a drained member does not get the VIP of a member whose agent is away', () => {
+  const hosts = hostsOf(2).set('n1', drained);
+  const stopping = new Map(hosts).set('n0', { ...steady, refuses: new Set([allVips]) });
+  for (const live of [stopping, new Map([['n1', drained]])])
+    assert.deepEqual(loads(settled(heldByFirst(null), live), hosts), [0, 0]);
+});
+
+test('a rebalancing moves nothing between drained members', () => {
+  const before = settled({ ...allocated(4), nodeIds: ['n0', 'n1'] }, hostsOf(1));
+  assert.deepEqual(rebalancingMoves(before, hostsOf(2).set('n0', drained).set('n1', drained)), []);
+});

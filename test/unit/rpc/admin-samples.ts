@@ -44,7 +44,7 @@ export const samples: {
   },
   setMember: {
     args: [{ name: 'n2', priority: -3, address: null, draining: false, force: true }],
-    result: { name: 'n2', changed: true },
+    result: { name: 'n2', changed: true, keptVips: [{ address: 'fd00::1', services: ['a/b'] }] },
   },
   saveSnapshot: {
     args: [],

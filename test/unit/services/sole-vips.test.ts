@@ -85,7 +85,14 @@ class Fixture {
       { ...vip, address: STRICT, pool: '2', localMembers: ['n1'] },
     ];
     const members = [
-      { id: 'n1', address: '10.0.0.1:7443', macs: [], joinsAs: 'voter', draining: isDrained },
+      {
+        id: 'n1',
+        address: '10.0.0.1:7443',
+        macs: [],
+        joinsAs: 'voter',
+        draining: isDrained,
+        isDrainForced: isDrained,
+      },
       { id: 'n2', address: '10.0.0.2:7443', macs: [OTHER_MAC], joinsAs: 'voter' },
     ] as unknown as Member[];
     const services = { ...noServices, allocations: new Map(vips.map((it) => [it.address, it])) };
@@ -181,7 +188,7 @@ test('neither a resumed nor a restarted agent takes it back from another holder'
   }
 });
 
-test('it is released like any other once it can move, or its member is drained', async () => {
+test('it is released like any other once it can move, or its member is drained by force', async () => {
   for (const facts of [{ localMembers: ['n1', 'n2'] }, { localMembers: [] }, { isDrained: true }]) {
     const it = await holding();
     it.assign({ ...facts, isAssigned: false });
