@@ -13,9 +13,11 @@
  * A bad choice in this file cannot give a VIP two holders, because ledger.ts decides when a VIP is
  * released.
  */
+import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { recentOwners } from '../state/former-owners.ts';
 import type { Allocation, Assignment, Reassignment, ServiceState } from '../state/services.ts';
+import { decidingState, reasons, statesFrom } from '../state/serving.ts';
 import { Candidates, ownerOf, Rank } from './candidates.ts';
 import type { Host } from './host.ts';
 import { type Candidate, decidingCriterion, isBetter } from './placement-order.ts';
@@ -213,8 +215,14 @@ export function placementReason(
   const next = new Candidates(services, others).best(vip);
   if (next === null) {
     if (vip.egress?.members?.every((id) => id === owner)) return 'no other member has a pod';
-    const hasOnlyEndpoint = vip.localMembers?.every((id) => id === owner);
-    return `no other member ${hasOnlyEndpoint ? 'has a ready endpoint' : 'can hold it'}`;
+    if (vip.localMembers?.every((id) => id === owner))
+      return 'no other member has a ready endpoint';
+    const statesOf = statesFrom(services, hosts);
+    const obstacles = (vip.localMembers ?? services.nodeIds).flatMap((id) => {
+      const state = decidingState(statesOf(id, vip), 'takes');
+      return id === owner || state === 'serves' ? [] : `${nameOf(id)} (${reasons[state]})`;
+    });
+    return `no other member can hold it${obstacles.length > 0 ? `: ${abridged(obstacles)}` : ''}`;
   }
   const candidates = new Candidates(services, hosts);
   const [holder, other] = [candidates.asHolder(owner, vip), candidates.candidate(next, vip)];

@@ -538,3 +538,13 @@ test('a rebalancing moves nothing between drained members', () => {
   const before = settled({ ...allocated(4), nodeIds: ['n0', 'n1'] }, hostsOf(1));
   assert.deepEqual(rebalancingMoves(before, hostsOf(2).set('n0', drained).set('n1', drained)), []);
 });
+
+test('`service check` says by their states why the other Nodes cannot hold a VIP', () => {
+  const services = { ...heldByFirst(null), nodeIds: ['n0', 'n1', 'n2'] };
+  const [vip] = services.allocations.values();
+  assert.ok(vip);
+  assert.equal(
+    placementReason(services, hostsOf(2).set('n1', drained), vip, (id) => id),
+    'no other member can hold it: n1 (it is drained), n2 (it is unreachable)',
+  );
+});
