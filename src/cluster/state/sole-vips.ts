@@ -6,7 +6,7 @@
 import type { Millis, NodeId } from '../../raft/types.ts';
 import type { Allocation } from './services.ts';
 import { recordedStates, treatment } from './serving.ts';
-import type { ClusterState } from './state.ts';
+import type { ClusterState, Member } from './state.ts';
 
 /**
  * How long a sole VIP stays up after its agent has stopped. This is long enough for an upgrade that
@@ -30,8 +30,12 @@ export function soleHolders(state: ClusterState): (vip: Allocation) => NodeId | 
   const statesOf = recordedStates(state);
   return (vip) => {
     if (!pools.has(vip.pool)) return null;
-    const answers = Map.groupBy(state.members, ({ id }) => treatment(statesOf(id, vip), 'keeps'));
-    const [first, second] = answers.get('-') ?? answers.get('last') ?? [];
-    return first === undefined || second !== undefined ? null : first.id;
+    for (const answer of ['-', 'last']) {
+      const mayHold = ({ id }: Member): boolean => treatment(statesOf(id, vip), 'keeps') === answer;
+      const first = state.members.find(mayHold);
+      if (first === undefined) continue;
+      return state.members.some((it) => it !== first && mayHold(it)) ? null : first.id;
+    }
+    return null;
   };
 }
