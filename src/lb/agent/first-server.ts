@@ -3,9 +3,9 @@
  * normal that the VIP does not respond; afterwards, it is an outage.
  *
  * `init` and `join` start the wait by creating a marker file, and the first healthy backend ends it
- * by removing the file for good. A host that was off at that time learns from the leader that the
- * wait is over. A spec without an API server frontend never waits, because no health check would
- * end the wait.
+ * by removing the file for good. A host that runs no health checks, such as a witness, or that was
+ * off at that time, learns from the leader that the wait is over. A spec without an API server
+ * frontend never waits, because no health check would end the wait.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { Clock, Millis } from '../../base/clock.ts';
@@ -75,7 +75,7 @@ function isCheckedApi(frontend: FrontendSpec): boolean {
   return isKubernetesApi(frontend) && frontend.dataPath !== 'none';
 }
 
-/** Asks each new leader once whether it is waiting too. Returns an unsubscriber. */
+/** Asks the leader again and again whether it is waiting too. Returns an unsubscriber. */
 function askLeaders(deps: FirstServerDeps, onSeen: () => void): () => void {
   const { clock, node, statusOf } = deps;
   let asked: string | null = null;
@@ -83,14 +83,12 @@ function askLeaders(deps: FirstServerDeps, onSeen: () => void): () => void {
   const ask = async (): Promise<void> => {
     const { leader, selfId } = node.view();
     if (leader === null || leader === selfId) return;
-    try {
-      const { verdict, waitingFor } = await statusOf(leader);
-      // `waitingFor: null` means that the leader has stopped waiting. A host that is still
-      // joining, whose verdict is `unknown`, says so too, but does not know yet.
-      if (waitingFor === null && verdict !== 'unknown') onSeen();
-    } catch {
-      timer = clock.after(RETRY_MS, () => void ask());
-    }
+    const status = await statusOf(leader).catch(() => null);
+    // `waitingFor: null` means that the leader has stopped waiting. A host that is still joining,
+    // whose verdict is `unknown`, says so too, but does not know yet.
+    if (status?.waitingFor === null && status.verdict !== 'unknown') return onSeen();
+    timer.cancel();
+    timer = clock.after(RETRY_MS, () => void ask());
   };
   const stopWatching = node.onView(({ leader }) => {
     if (leader === asked) return;

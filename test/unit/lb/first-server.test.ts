@@ -63,7 +63,7 @@ test('the first healthy API server ends the wait, across restarts of the agent',
   assert.equal(listeners.size, 0);
 });
 
-test('a host that was off meanwhile learns of the first API server from its leader', async (t) => {
+test('a host without health checks learns of the first API server from its leader', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-first-'));
   t.after(() => rmSync(folder, { recursive: true }));
   const mark = join(folder, 'mark');
@@ -78,8 +78,7 @@ test('a host that was off meanwhile learns of the first API server from its lead
     },
   };
   const answers: (() => ReturnType<FirstServerDeps['statusOf']>)[] = [
-    // Leaders: an older version, an unreachable one, one that also waits, and one that knows.
-    async () => ({ verdict: 'degraded' }),
+    // The first leader is unreachable. The second waits too, until its API server has started.
     () => Promise.reject(new Error('not now')),
     async () => ({ verdict: 'degraded', waitingFor: 'first-api-server' }),
     async () => ({ verdict: 'down', waitingFor: null }),
@@ -96,13 +95,14 @@ test('a host that was off meanwhile learns of the first API server from its lead
       return answers.shift()?.() ?? Promise.reject(new Error('asked too often'));
     },
   });
-  for (const leader of ['n1', 'n3', 'n1']) {
+  for (const leader of ['n1', 'n3']) {
     view.leader = leader;
     for (const listener of listeners) listener(view);
-    await clock.advance(20_000);
+    await clock.advance(5_000);
   }
+  await clock.advance(60_000);
 
-  assert.deepEqual([asked, waits()], [['n1', 'n3', 'n3', 'n1'], false]);
+  assert.deepEqual([asked, waits()], [['n1', 'n3', 'n3'], false]);
   assert.equal(existsSync(mark), false);
   assert.equal(listeners.size, 0);
 });
