@@ -52,8 +52,6 @@ certificate-invalid: >-
   Yes. The other members still accept that member by its key, so clients are not affected.
 ca-not-installed: >-
   Yes, unless you are rotating the CA because its key was stolen. Clients are served, but the rotation is not complete.
-unclassified: >-
-  Only if the message says that clients are served. Find the finding on this page that is closest to the message.
 
 # Hosts
 fence-failed: >-

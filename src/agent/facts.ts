@@ -237,7 +237,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     members: isLeader ? status.members.map(memberFacts) : [],
     spareVoters: isLeader ? status.cluster.failuresLeft : null,
     guards: from.guards().map(({ name, problem }) => ({ name, isUp: problem === null })),
-    findings: status.findings ?? [],
+    findings: status.findings,
     certificateEndsWallMs: from.certificateEnds(),
     awaitsFirstServer: from.awaitsFirstServer(),
     vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({

@@ -61,10 +61,7 @@ export interface SharedEndpoints {
 }
 
 export interface ShareEndpointsReply {
-  /**
-   * The ID of the host's current boot, which changes when the host reboots. Empty if the member
-   * runs 0.8.0 or earlier.
-   */
+  /** The ID of the host's current boot, which changes when the host reboots. */
   readonly bootId: string;
 }
 

@@ -8,10 +8,7 @@ import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 export interface KubernetesTokens {
   /** The token of the Service controller. */
   readonly token: string;
-  /**
-   * The token with which the health checks query API servers that refuse anonymous requests. It was
-   * added with format 10 of the replicated state (features.ts).
-   */
+  /** The token with which the health checks query API servers that refuse anonymous requests. */
   readonly probeToken?: string | undefined;
 }
 
@@ -78,25 +75,16 @@ export interface ControllerReport {
   readonly problemCount: number;
   /** The first few problems. `problemCount` counts all of them. */
   readonly problems: readonly ServiceProblem[];
-  /**
-   * The Services that Holdfast leaves to other load balancers. Absent if there are none, or if the
-   * leader runs 0.9.0 or earlier.
-   */
+  /** The Services that Holdfast leaves to other load balancers. Absent if there are none. */
   readonly otherBalancers?: {
     readonly names: readonly string[];
-    /**
-     * The members and Nodes that answer for those Services' addresses. Absent if the leader runs
-     * 0.10.0 or earlier.
-     */
+    /** The members and Nodes that answer for those Services' addresses. */
     readonly hosts?: readonly string[];
     readonly services: number;
   };
   /** Present only with `--mark-dead-pods`. */
   readonly deadNodes?: readonly DeadNodeReport[];
-  /**
-   * The first 100 Nodes that run no member, so that Holdfast would not notice their death. Absent
-   * if the leader runs 0.8.0 or earlier.
-   */
+  /** The first 100 Nodes that run no member, so that Holdfast would not notice their death. */
   readonly nodesWithoutMember?: readonly string[];
   /** The Nodes whose `kubectl drain` Holdfast is delaying. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
@@ -121,11 +109,10 @@ export interface ConnectedStatus extends Discovery {
    */
   readonly marksDeadPods?: boolean;
   readonly holdsDrains?: boolean;
-  /** Absent if the leader is older than 0.7.0. */
   readonly avoidsDeadNodes?: boolean;
-  /** The kubelets of the members' Nodes. Absent if the leader is 0.8.0 or older. */
+  /** The kubelets of the members' Nodes. */
   readonly kubelets?: readonly MemberKubelet[];
-  /** The health checks have a token. Absent if the leader is an older version. */
+  /** The health checks have a token. */
   readonly hasProbeToken?: boolean;
   readonly addresses: number;
   readonly controller: ControllerReport & { readonly member: string; readonly pid: number | null };

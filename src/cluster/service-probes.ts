@@ -12,9 +12,9 @@ export interface Probe {
    * - `neighbor`: resolves the target's own address on the VIP's link.
    * - `held`: sends nothing. The outcome is `answered` if the probing member holds the VIP.
    * - `foreign`: looks for a host, including the probing one, that already answers for a pool's
-   *   unallocated address. Members up to 0.9.0 reply `unknown`.
+   *   unallocated address.
    * - `configured`: sends nothing. The outcome is `answered` if an interface of the probing member
-   *   has the address. Members up to 0.10.0 reply `unknown`.
+   *   has the address.
    *
    * Neither `foreign` nor `configured` is ever mixed with another kind in one request.
    */
@@ -44,7 +44,7 @@ export interface ProbeReply {
   readonly outcomes: readonly string[];
   /**
    * For each probe, the field `mac` or `configured` of an {@link Answerer}, depending on the
-   * probe's kind. Members up to 0.10.0 send an empty list.
+   * probe's kind.
    */
   readonly details: readonly string[];
 }

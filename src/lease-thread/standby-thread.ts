@@ -201,12 +201,9 @@ export class StandbyThread {
   #reported(running: Running, { connected }: StandbyReport): void {
     if (running.connected === null) this.#deps.log.info('standby.started');
     running.connected = connected;
-    const { state, selfId } = this.#deps.node.view();
+    const { state } = this.#deps.node.view();
     const needed = Math.floor(state.members.filter(votes).length / 2);
-    // Voters of older versions have no standby thread. If too few voters have been upgraded to form
-    // a quorum, this thread counts as connected once it has reached all upgraded ones.
-    const possible = standbyPeers(state.members, selfId).length;
-    if (connected >= Math.min(needed, possible)) running.hasQuorum.resolve();
+    if (connected >= needed) running.hasQuorum.resolve();
   }
 
   /**

@@ -20,7 +20,7 @@ import type { LocalStatus } from './status.ts';
 
 /**
  * How often the members are asked for the list of servers. Between requests, the member that
- * answered pushes changes, unless it runs an older version.
+ * answered pushes changes.
  */
 const ASK_EVERY_MS: Millis = 60_000;
 /**

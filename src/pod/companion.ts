@@ -91,7 +91,7 @@ export class Companion {
     if (hasQuorum || isIsolated) this.#isolatedSince = clock.now();
 
     if (config.role === 'speaker') {
-      const isRolledBack = status.findings?.some(({ code }) => code === 'log-rolled-back');
+      const isRolledBack = status.findings.some(({ code }) => code === 'log-rolled-back');
       if (isRolledBack && status.self.role === null) return this.#left();
       return isIsolated && (await isSpeakerRemoved(this.#deps)) ? this.#left() : null;
     }

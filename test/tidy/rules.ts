@@ -298,7 +298,6 @@ export const rules: readonly Rule[] = [
       'cluster/state/roles.ts',
       'cluster/findings/verdict.ts',
       'cluster/status/counts.ts',
-      'cluster/status/peer-findings.ts',
       'cluster/status/words.ts',
       'node:fs',
       'node:module',

@@ -1,7 +1,7 @@
 /** Wires status, alarms, the event monitors and the HTTP server. */
 
 import { catchAndLog } from '../../base/catch-and-log.ts';
-import { describeError, errorCode } from '../../base/errors.ts';
+import { describeError } from '../../base/errors.ts';
 import { rollbackAlarms } from '../../clone-check/rollback.ts';
 import { hostSettingFaults } from '../../cluster/findings/host-settings.ts';
 import { FindingsSender } from '../../cluster/findings/sender.ts';
@@ -159,10 +159,7 @@ function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => 
   const sender = new FindingsSender({
     view: () => c.node.view(),
     send: (report) => c.rpc.operations.reportFindings(report),
-    onError: (error) => {
-      log.debug('findings.not-sent', { why: describeError(error) });
-      return errorCode(error) !== 'not-supported';
-    },
+    onError: (error) => log.debug('findings.not-sent', { why: describeError(error) }),
   });
   let guards: readonly GuardStatus[] = [];
   const check = catchAndLog(log)(() =>

@@ -84,13 +84,3 @@ export function findingsOf(detections: readonly Detection[], reporter: Reporter)
 export function lineOf({ message, remedy }: Pick<Finding, 'message' | 'remedy'>): string {
   return remedy === '' ? message : `${message}; ${remedy}`;
 }
-
-/**
- * Wraps a warning from a member that runs a release before 0.7.0. Such a member sends plain text
- * without a code, and the text already includes any remedy.
- */
-export function unclassified(text: string, host: string, severity: Severity): Finding {
-  const code: FindingCode = 'unclassified';
-  const source = { scope: 'cluster', host, shared: false } as const;
-  return { code, subject: text, severity, ...source, message: text, remedy: '' };
-}

@@ -165,10 +165,4 @@ export const memberCodes = {
     meaning: 'This host cannot install a rotated CA.',
     remedy: readLog,
   },
-  unclassified: {
-    severity: 'degraded',
-    scope: 'cluster',
-    meaning: 'A warning from a member before 0.7.0, which has no code.',
-    remedy: anywhere('follow the message, and upgrade that member'),
-  },
 } as const satisfies Definitions;

@@ -9,8 +9,8 @@ import { bounded, type FindingsReport } from './host-reports.ts';
 export interface SenderDeps {
   readonly view: () => Pick<ClusterView, 'selfId' | 'leader' | 'term' | 'quorum'>;
   readonly send: (report: FindingsReport) => Promise<void>;
-  /** Returns whether the same report should be sent again at the next check. */
-  readonly onError: (error: unknown) => boolean;
+  /** The report is sent again at the next check. */
+  readonly onError: (error: unknown) => void;
 }
 
 export class FindingsSender {
@@ -45,12 +45,14 @@ export class FindingsSender {
     this.#isSending = true;
     void this.#deps
       .send({ nodeId, findings })
-      .then(
-        () => false,
-        (error: unknown) => this.#deps.onError(error),
-      )
-      .then((mustRepeat) => {
-        this.#sent = mustRepeat ? null : { term, text };
+      .then(() => {
+        this.#sent = { term, text };
+      })
+      .catch((error: unknown) => {
+        this.#sent = null;
+        this.#deps.onError(error);
+      })
+      .finally(() => {
         this.#isSending = false;
       });
   }

@@ -43,14 +43,7 @@ function isExplained({ code, subject }: Finding, all: readonly Finding[]): boole
 function distinct(findings: readonly Finding[]): Finding[] {
   const keyOf = ({ code, subject, scope, host }: Finding): string =>
     `${code} ${scope === 'host' ? host : ''} ${subject}`;
-  const firsts = [...Map.groupBy(findings, keyOf).values()].flatMap((same) => same.slice(0, 1));
-  const typed = firsts.filter(({ code }) => code !== 'unclassified');
-  // A warning from a member of an older release has no code. It is dropped as a duplicate if its
-  // text begins with the message of a finding that has one.
-  return firsts.filter(
-    ({ code, message }) =>
-      code !== 'unclassified' || !typed.some((it) => message.startsWith(it.message)),
-  );
+  return [...Map.groupBy(findings, keyOf).values()].flatMap((same) => same.slice(0, 1));
 }
 
 /**

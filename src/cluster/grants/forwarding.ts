@@ -42,8 +42,8 @@ export function hasSeenProxy({ services, kubernetes }: ClusterState): boolean {
 /**
  * The fault of one member, or null.
  *
- * @param health a {@link ProxyHealth}. Older members report none, and newer members may report a
- *   value that this version does not know. Both count as healthy.
+ * @param health a {@link ProxyHealth}. A newer member may report a value that this version does not
+ *   know, which counts as healthy.
  * @param expectsProxy whether a health endpoint that has never answered is a fault
  */
 export function faultOf(

@@ -10,7 +10,7 @@ import { isSpeaker, withoutSpeakers } from '../state/roles.ts';
 import { withBgpSessionsOf } from '../status/bgp.ts';
 import { areRelayed, leaderServices, withCountsOf } from '../status/counts.ts';
 import type { StatusDocument } from '../status/document.ts';
-import { findingsIn, listedFaults, sharedFindings, withFindings } from '../status/peer-findings.ts';
+import { listedFaults, sharedFindings, withFindings } from '../status/peer-findings.ts';
 import { needsPeerVips, withPeerVips } from '../status/peer-vips.ts';
 import { boundedReply } from '../status/speaker-reply.ts';
 import { buildingStatus } from '../status/status.ts';
@@ -46,14 +46,14 @@ export async function wholeStatus(
   const theirs = await leader.status({ ...options, brief: true });
   const { view, waitingFor = null, cluster, members, vips } = theirs;
   const here = await withPeerFacts(ports, await ownStatus(ports, 'local', options));
-  const own = findingsIn(here).filter(({ shared }) => shared);
+  const own = here.findings.filter(({ shared }) => shared);
   const seen = new Map(
     vips.map(({ address, holder, observedBy }) => [address, { holder, observedBy }]),
   );
   return {
     ...here,
     view,
-    ...judge([...findingsIn(theirs), ...own], here.self.name),
+    ...judge([...theirs.findings, ...own], here.self.name),
     waitingFor,
     cluster,
     members,

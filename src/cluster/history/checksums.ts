@@ -1,7 +1,7 @@
 /**
  * The checksums of the Raft log's entries, by which members compare their logs. When a Raft
  * snapshot replaces old entries, it keeps their checksums. They are in a field of their own, which
- * is no part of the replicated state, and which older versions skip. Pure.
+ * is no part of the replicated state. Pure.
  */
 import { crc32 } from 'node:zlib';
 import { CompactedEntries } from '../../../proto/gen/state.ts';

@@ -12,7 +12,7 @@ export interface MemberRepairSpec {
  */
 export const defaultMemberRepair: MemberRepairSpec = { enabled: true, delayMs: 30_000 };
 
-/** The default is left out of the spec, so that older versions can still read it. */
+/** The default is left out of the spec. */
 export function unlessDefault(repair: MemberRepairSpec): { memberRepair?: MemberRepairSpec } {
   const isDefault = repair.enabled && repair.delayMs === defaultMemberRepair.delayMs;
   return isDefault ? {} : { memberRepair: repair };

@@ -24,19 +24,13 @@ export interface StatusDocument extends LanStatus {
   readonly verdict: 'healthy' | 'degraded' | 'down' | 'unknown';
   /**
    * `first-api-server` while a new cluster has never had a healthy API server, and null from then
-   * on. Older members omit the field.
+   * on.
    */
   readonly waitingFor?: 'first-api-server' | null;
-  /** What is wrong; the verdict and the warnings follow from it. Absent from older members. */
-  readonly findings?: readonly Finding[];
+  /** What is wrong; the verdict and the warnings follow from it. */
+  readonly findings: readonly Finding[];
   /** The findings as text, with their remedies. */
   readonly warnings: readonly string[];
-  /**
-   * The faults that this member has found and that concern the clients of all members, as text. The
-   * field exists for older members, which do not read `findings`, and copy these lines into their
-   * own status. Absent if there are none.
-   */
-  readonly sharedFaults?: readonly string[];
   readonly cluster: {
     readonly id: string;
     readonly name: string;
@@ -65,7 +59,7 @@ export interface StatusDocument extends LanStatus {
     readonly fences: readonly string[];
     /**
      * This host's guards, which are safety mechanisms such as the fences, including those that are
-     * missing. Absent from an older agent.
+     * missing.
      */
     readonly guards?: readonly GuardStatus[];
   };
@@ -121,7 +115,7 @@ export interface VipStatus extends Announcement {
   readonly reason: string;
   /** Whether each other possible holder reaches the VIP, by name. */
   readonly observedBy: Readonly<Record<string, boolean | null>>;
-  /** The VIP's downtime. Null where this host cannot tell; absent from an older agent. */
+  /** The VIP's downtime. Null where this host cannot tell. */
   readonly unanswered?: UnansweredStatus | null;
 }
 
@@ -154,7 +148,7 @@ export interface FrontendStatus {
   readonly port: number;
   readonly dataPath: string;
   readonly dataPathReason: string;
-  /** What the spec requests; absent from an older agent. */
+  /** What the spec requests. */
   readonly requestedDataPath?: string;
   /** A fault of the data path itself on this host; absent if there is none. */
   readonly dataPathTrouble?: string;
@@ -275,7 +269,7 @@ export interface ServicesStatus {
   readonly holders: readonly { readonly name: string; readonly vips: number }[];
   /** What this host cannot hold: an address, a pool, or `*` for all. Truncated like `vips`. */
   readonly problems: readonly { readonly subject: string; readonly reason: string }[];
-  /** Live members that do not forward all Service traffic. Absent before state format 8. */
+  /** Live members that do not forward all Service traffic. */
   readonly impaired?: readonly {
     readonly name: string;
     readonly reason: string;
@@ -293,9 +287,7 @@ export interface ServicesStatus {
   readonly silent?: readonly string[];
   /** What keeps members from forwarding connections to each other. Absent if nothing does. */
   readonly network?: readonly NetworkProblem[];
-  /** Absent in older versions. */
   readonly reversePath?: readonly ReversePathProblem[];
-  /** Absent in older versions. */
   readonly returnPath?: readonly ReturnPathProblem[];
   /**
    * The Service VIPs, starting with those that clients cannot reach. The list is truncated unless

@@ -2,7 +2,7 @@
 
 import { apiEndpointOf, distributionNamed, distributionOf } from '../distributions.ts';
 import { type Detection, type Finding, findingsOf } from '../findings/finding.ts';
-import { judge, warningsOf } from '../findings/verdict.ts';
+import { judge } from '../findings/verdict.ts';
 import { withoutQuorum } from '../findings/without-quorum.ts';
 import { hasCode } from '../reasons.ts';
 import { findVip } from '../spec/vip-index.ts';
@@ -58,7 +58,7 @@ export function assess(
   members: readonly MemberStatus[],
   failuresLeft: number | null,
   services?: ServicesStatus,
-): Pick<StatusDocument, 'verdict' | 'waitingFor' | 'findings' | 'warnings' | 'sharedFaults'> {
+): Pick<StatusDocument, 'verdict' | 'waitingFor' | 'findings' | 'warnings'> {
   const { view, local, reports } = facts;
   const isLeader = view.quorum && view.leader === view.selfId;
   const own = withoutState(facts) ?? detect(facts, members, failuresLeft, services);
@@ -71,11 +71,9 @@ export function assess(
   const findings = [...findingsOf(own, { ...local, isLeader }), ...reported];
   const lacksQuorum = own.some(({ code }) => code === 'no-quorum');
   const judgement = judge(lacksQuorum ? findings.map(withoutQuorum) : findings, local.name);
-  const shared = judgement.findings.filter((it) => it.shared && it.severity !== 'advice');
   return {
     ...judgement,
     waitingFor: own.some(({ code }) => code === 'first-api-server') ? 'first-api-server' : null,
-    ...(shared.length > 0 && { sharedFaults: warningsOf(shared, null) }),
   };
 }
 

@@ -5,7 +5,6 @@
 import { judge } from '../../cluster/findings/verdict.ts';
 import { countedAs, leaderServices } from '../../cluster/status/counts.ts';
 import type { StatusDocument, TransitionStatus } from '../../cluster/status/document.ts';
-import { findingsIn } from '../../cluster/status/peer-findings.ts';
 
 /**
  * The leader's view, plus what only this member reports.
@@ -25,7 +24,7 @@ export function wholeView(here: StatusDocument, leader: StatusDocument | null): 
     // With the `relay` data path, each member counts its own connections. `here` already has the
     // counts of all members, so they replace those in the leader's view.
     frontends: countedAs(frontends, here),
-    ...judge([...findingsIn(leader), ...findingsIn(here)], here.self.name),
+    ...judge([...leader.findings, ...here.findings], here.self.name),
     transitions: longer(here.transitions, leader.transitions),
   };
 }

@@ -16,15 +16,9 @@ export const MAX_ANSWER_BYTES = 4 * 1024 * 1024;
 
 export interface Question {
   readonly token: string;
-  /**
-   * Asks the member to keep the connection open, and to send each change of the list. A member
-   * ignores this if its version is so old that it supports only format 6 or earlier of the
-   * replicated state.
-   */
+  /** Asks the member to keep the connection open, and to send each change of the list. */
   readonly watch?: true;
-  /**
-   * Limits the answer to these frontend ports. Older members ignore it, and answer with all ports.
-   */
+  /** Limits the answer to these frontend ports. */
   readonly ports?: readonly number[];
 }
 

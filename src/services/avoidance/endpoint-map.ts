@@ -2,9 +2,6 @@
  * The endpoint map says which endpoints the service proxy chooses from for each port of each
  * Service, and on which node each one runs. The controller builds it from Services and
  * EndpointSlices. Pure.
- *
- * Voters of 0.7.0 read and write the map too. A map that they have built has no target ports, so
- * members cannot steer connections by it.
  */
 import { ipFamily } from '../../base/ip.ts';
 import { fairShare, namespaceOf } from './fair-share.ts';

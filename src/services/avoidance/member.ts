@@ -110,8 +110,7 @@ export class AvoidingMember {
       const { resetPods = suspect.vacated, resetHosts = [] } =
         suspect.state === 'unreachable' && plan ? plan : {};
       // A member without an endpoint map cannot work out what to avoid, so it uses the list in the
-      // leader's plan. This happens on speakers if the leader runs release 0.7.0, which sends them
-      // no map.
+      // leader's plan.
       const avoided = this.#deps.store.map === null ? (plan?.avoided ?? []) : suspect.avoided;
       return { ...suspect.kubelet, avoided: hasProxy ? avoided : [], resetPods, resetHosts };
     });

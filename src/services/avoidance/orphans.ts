@@ -4,9 +4,9 @@
  * before a new pod gets the dead pod's address, or requests for the new pod would reach the wrong
  * one.
  *
- * Normally the nftables table records the redirects. But 0.8.0 kept no record, and a flush of the
- * ruleset removes it. So this searches conntrack for connections that are translated from one pod's
- * address to another's, which only a redirect does.
+ * Normally the nftables table records the redirects. But a flush of the ruleset removes that
+ * record. So this searches conntrack for connections that are translated from one pod's address to
+ * another's, which only a redirect does.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';

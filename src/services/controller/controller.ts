@@ -392,7 +392,7 @@ export class Controller {
     const { pod, token: stored } = config();
     try {
       if (pod !== undefined) {
-        const isObsolete = !pod.keepsToken && stored !== projectedTokenMark;
+        const isObsolete = stored !== projectedTokenMark;
         if (isObsolete) await commit({ type: 'token', token: projectedTokenMark });
         this.#renewalError = null;
         return;

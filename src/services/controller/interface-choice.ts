@@ -15,9 +15,7 @@ export function preferringInterface({ interface: name }: Service, pools: PoolSpe
 
 /**
  * Returns the interface to record in an allocation, if all Services that share the address ask for
- * the same one. That field needs version 10 of the replicated state's format. The version is not
- * checked here, because an interface is chosen only in a pool with `interfaces`, and such a pool
- * needs version 10 too.
+ * the same one.
  */
 export function chosenInterface(
   users: readonly Service[],

@@ -1,7 +1,6 @@
 /**
  * Decides which Services are left to another load balancer. Such a Service gets no allocation in
- * the replicated state. So no member announces its address or blocks it with the fence, not even a
- * member of an older version. Pure.
+ * the replicated state. So no member announces its address or blocks it with the fence. Pure.
  */
 import { nowhere } from '../../base/interface-selector.ts';
 import { ipFamily } from '../../base/ip.ts';

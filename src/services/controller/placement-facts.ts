@@ -7,10 +7,7 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import type { Service } from './service.ts';
 import type { Topology } from './topology.ts';
 
-/**
- * Returns a function that adds the facts to an allocation. Use it only once all members support
- * version 9 of the replicated state's format, which introduced those fields.
- */
+/** Returns a function that adds the facts to an allocation. */
 export function placementFacts(
   pools: readonly PoolSpec[],
   services: readonly Service[],

@@ -101,10 +101,9 @@ export interface ControllerConfig {
   readonly hasProbeToken?: boolean;
   /**
    * Set if Holdfast runs in a pod. The controller then ignores `token`, and uses the token that
-   * Kubernetes mounts in `accountDir`. `keepsToken` says that the stored token must be kept anyway,
-   * because a member of an older version still needs it.
+   * Kubernetes mounts in `accountDir`.
    */
-  readonly pod?: { readonly accountDir: string; readonly keepsToken: boolean } | undefined;
+  readonly pod?: { readonly accountDir: string; readonly keepsToken?: boolean } | undefined;
   /** The API servers, in the order in which to try them. */
   readonly servers: readonly { readonly address: string; readonly port: number }[];
   readonly pools: readonly PoolSpec[];
@@ -116,11 +115,8 @@ export interface ControllerConfig {
   readonly backends: readonly string[];
   readonly excludedIds: readonly string[];
   readonly nodeIds: readonly string[];
-  /** Absent until all members support version 8 of the replicated state's format. */
   readonly notReadyIds?: readonly string[] | undefined;
-  /** Absent until all members support version 8 of the replicated state's format. */
   readonly memberNodes?: readonly MemberNode[] | undefined;
-  /** Absent until all members support version 9 of the replicated state's format. */
   readonly findings?: ControllerFindings | undefined;
   /** The newest version of the replicated state's format that all members support. */
   readonly format: number;
@@ -142,10 +138,6 @@ export interface ControllerConfig {
   readonly neededIds?: readonly string[] | undefined;
   /** Absent unless DHCP or UPnP is used. */
   readonly lan?: LanView | undefined;
-  /**
-   * Absent until all members support custom resources, which came with version 8 of the replicated
-   * state's format.
-   */
   readonly resources?: ResourcesView | undefined;
   readonly deadNodes?: DeadNodesView | undefined;
   readonly avoidance?: AvoidanceReport | undefined;

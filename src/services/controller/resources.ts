@@ -104,8 +104,7 @@ export class ResourceSync {
 
   /** Returns null on success, or else the time until the next attempt. */
   async #list(kind: Kind): Promise<Millis | null> {
-    const { api, config } = this.#deps;
-    if (config().resources === undefined) return RETRY_MS;
+    const { api } = this.#deps;
     try {
       this.#mirrors.set(kind, await mirror(api, { path: resourcePath(kind), summarize }));
       this.#listErrors.delete(kind);

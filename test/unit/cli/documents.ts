@@ -7,6 +7,7 @@ export const healthy: StatusDocument = {
   apiVersion: 'holdfast/v1',
   view: { kind: 'local', ageMs: 12 },
   verdict: 'healthy',
+  findings: [],
   warnings: [],
   cluster: {
     id: 'cafe',

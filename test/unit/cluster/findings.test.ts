@@ -9,7 +9,11 @@ import { type FindingsReport, HostReports } from '../../../src/cluster/findings/
 import { FindingsSender } from '../../../src/cluster/findings/sender.ts';
 import { judge } from '../../../src/cluster/findings/verdict.ts';
 import { expiryAdvice } from '../../../src/cluster/status/expiry.ts';
-import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
+import {
+  listedFaults,
+  sharedFindings,
+  withFindings,
+} from '../../../src/cluster/status/peer-findings.ts';
 import { buildStatus } from '../../../src/cluster/status/status.ts';
 import { facts, founded, local, member, view, withMembers } from './status-facts.ts';
 
@@ -81,7 +85,7 @@ function leaderStatus(changes: { readonly isReachable?: boolean; readonly term?:
   return buildStatus(withMembers(members, { reports, local: { ...local, contacts } }));
 }
 
-test("a member's report reaches the others through the leader, also older members", () => {
+test("a member's report reaches the others through the leader", () => {
   const line = 'on w1: eth1 is down; repair it';
   const leader = leaderStatus();
   const follower = buildStatus({ ...facts, local: { ...local, name: 'n2' } });
@@ -89,7 +93,6 @@ test("a member's report reaches the others through the leader, also older member
 
   assert.deepEqual([leader.verdict, leader.warnings[0]], ['degraded', line]);
   assert.deepEqual([whole.verdict, whole.warnings[0]], ['degraded', line]);
-  assert.deepEqual(leader.sharedFaults, [line]);
 });
 
 test('a report ends with its member, with the term, and with a newer reply from that member', () => {
@@ -99,15 +102,17 @@ test('a report ends with its member, with the term, and with a newer reply from 
   assert.deepEqual(sharedFindings(recovered, [leaderStatus()]), []);
 });
 
-test("an older member's shared faults are repeated, unless they duplicate a finding", () => {
-  const here = buildStatus({ ...facts, local: { ...local, alarms: [linkDown] } });
-  const { findings: _, ...older } = { ...here, sharedFaults: ['eth1 is down: fix it', 'other'] };
-  const { findings = [] } = withFindings(here, sharedFindings(here, [older]));
+test('a failed hook is shown once, although both its report and its status name it', () => {
+  const message = 'the claim hook for 10.0.0.100 failed on n1 (1 attempt, retrying): exit 1';
+  const alarms = [{ code: 'hook-failed', subject: '10.0.0.100', message }] as const;
+  const own = buildStatus({ ...facts, local: { ...local, alarms } });
+  const listed = listedFaults({ ...own, hooks: { failures: [message] } } as typeof own);
 
   assert.deepEqual(
-    findings.filter(({ severity }) => severity === 'degraded').map(({ message }) => message),
-    ['eth1 is down', 'other'],
+    listed.map(({ code }) => code),
+    ['hook-failed'],
   );
+  assert.deepEqual(withFindings(own, listed).findings, own.findings);
 });
 
 test('the leader keeps a bounded, printable part of a report', () => {
@@ -130,7 +135,7 @@ test('a member sends its shared findings only when they or the leader change', a
       sent.push(report);
       if (isFailing) throw new Error('unreachable');
     },
-    onError: () => true,
+    onError: () => undefined,
   });
   /** The sizes of the reports that two checks send. */
   const checked = async (...detections: readonly Detection[]): Promise<number[]> => {

@@ -173,7 +173,7 @@ test("a speaker's status reply cannot break or flood the status of a voter", asy
     hooks: { failures: ['x'.repeat(100_000)] },
   });
   assert.deepEqual(valid.bgp?.sessions, [{ ...session, member: 's', detail: 'a b' }]);
-  assert.ok(valid.warnings.includes('x'.repeat(1_024)));
+  assert.ok(valid.findings.some(({ message }) => message === 'x'.repeat(1_024)));
 });
 
 test('a speaker gets no standby link', async () => {

@@ -116,7 +116,7 @@ test('a pool that yields no address says why', () => {
 test('a Service gets no Warning about its pool while members are starting', async () => {
   const address = '10.0.0.200';
   const kubelets = [{ id: 'm2', node: 'n2', address: '', port: 0 }];
-  const pod = { accountDir: '', keepsToken: false };
+  const pod = { accountDir: '' };
   const unserved = [{ state: 'refused', reason: 'no link', addresses: [address] }] as const;
   const cases: readonly [Partial<ControllerConfig>, boolean, RegExp][] = [
     [{ pod, nodeIds: ['m1'], unserved }, true, /give pool p an interface/],
