@@ -3,6 +3,7 @@
  * Each address has one canonical text (RFC 5952 for IPv6), so canonical texts can be compared as
  * strings. An address here has no zone (`%eth0`) and no prefix length (`/24`).
  */
+import { defined } from './assert.ts';
 
 export type IpFamily = 4 | 6;
 
@@ -205,6 +206,21 @@ function longestZeroRun(parts: readonly string[]): { start: number; length: numb
     if (length > best.length) best = { start, length };
   }
   return best;
+}
+
+/** Like {@link parseIp}, for an address that is known to be valid. */
+export function ipBytes(address: string): Uint8Array {
+  return defined(parseIp(address), `address ${address}`);
+}
+
+/** Like {@link mappedIp}, for an address that is known to be valid. eBPF maps use this form. */
+export function mappedBytes(address: string): Uint8Array {
+  return defined(mappedIp(address), `address ${address}`);
+}
+
+/** Strips the IPv4-mapped prefix: a dual-stack socket shows IPv4 as `::ffff:10.0.0.1`. */
+export function plainAddress(address: string): string {
+  return address.replace(/^::ffff:(?=.*\.)/, '');
 }
 
 /** The host of `host:port` or `[host]:port`, without brackets. */

@@ -1,4 +1,7 @@
-/** Deep equality of JSON-like data. It allocates nothing, and skips the parts that both share. */
+/** Deep equality of JSON-like data. */
+import { type Fields, isRecord } from './json.ts';
+
+/** Allocates nothing, and skips the parts that both values share. */
 export function sameData(left: unknown, right: unknown): boolean {
   if (left === right) return true;
   if (Array.isArray(left)) {
@@ -6,12 +9,6 @@ export function sameData(left: unknown, right: unknown): boolean {
     return left.every((item, index) => sameData(item, right[index]));
   }
   return isRecord(left) && isRecord(right) && sameFields(left, right);
-}
-
-type Fields = Readonly<Record<string, unknown>>;
-
-function isRecord(value: unknown): value is Fields {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 function sameFields(left: Fields, right: Fields): boolean {

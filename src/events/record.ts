@@ -3,6 +3,7 @@
  * members and versions, so decoding never throws. Invalid lines become null, and unknown event
  * names are kept.
  */
+import { parseJson } from '../base/json.ts';
 
 export type Fact = string | number | boolean | null;
 export type Facts = Readonly<Record<string, Fact>>;
@@ -46,12 +47,7 @@ export function encodeRecord({ atWallMs, event, term, facts }: EventRecord): str
 /** Null for an invalid line. */
 export function decodeRecord(line: string): EventRecord | null {
   if (line.length > MAX_LINE_CHARS) return null;
-  let value: unknown;
-  try {
-    value = JSON.parse(line);
-  } catch {
-    return null;
-  }
+  const value = parseJson(line);
   if (typeof value !== 'object' || value === null) return null;
   const { at, event, term, ...others } = value as Readonly<Record<string, unknown>>;
   const atWallMs = typeof at === 'string' ? Date.parse(at) : Number.NaN;

@@ -4,8 +4,7 @@
  * there is no decoder.
  */
 
-import { defined } from '../base/assert.ts';
-import { parseIp } from '../base/ip.ts';
+import { ipBytes } from '../base/ip.ts';
 import { ipChecksum } from '../base/ip-checksum.ts';
 
 /** The number of the protocol in IP headers. */
@@ -33,7 +32,7 @@ const LONGEST_ADVERT = 0xfff;
 /** @param from, to addresses of the packet, which the checksum of version 3 covers */
 export function encodeAdvertisement(advert: Advertisement, from: string, to: string): Uint8Array {
   const { version, routerId, priority, advertMs, password } = advert;
-  const addresses = advert.addresses.map((each) => defined(parseIp(each), `address ${each}`));
+  const addresses = advert.addresses.map((each) => ipBytes(each));
   const trailer = version === 2 ? PASSWORD_BYTES : 0;
   const bytes = new Uint8Array(
     HEADER_BYTES + addresses.reduce((sum, { length }) => sum + length, 0) + trailer,
@@ -59,7 +58,7 @@ export function encodeAdvertisement(advert: Advertisement, from: string, to: str
 
 /** The pseudo-header for IPv6 and, in version 3, for IPv4 (RFC 5798, 5.2.8). */
 function pseudoHeader(from: string, to: string, body: Uint8Array): Uint8Array {
-  const ends = [from, to].flatMap((each) => [...defined(parseIp(each), `address ${each}`)]);
+  const ends = [from, to].flatMap((each) => [...ipBytes(each)]);
   const { length } = body;
   const isSix = ends.length > 8;
   const tail = isSix

@@ -1,5 +1,7 @@
 /** `bootstrap --agent-config`: the parts of `agent.yaml` that are known before the host joins. */
+
 import { OperatingError } from '../base/errors.ts';
+import { isRecord } from '../base/json.ts';
 import { type AgentConfig, apiVersion, parseAgentConfig } from '../config/agent-config.ts';
 import { DEFAULT_GRPC_PORT } from '../config/endpoint.ts';
 import { mistakeText, parseYaml } from '../config/yaml.ts';
@@ -34,7 +36,7 @@ export function parseAgentSettings(text: string, path: string, flags: SettingFla
   const parsed = parseYaml(text);
   if (!parsed.ok) throw invalid(path, parsed.mistakes.map(mistakeText)[0] ?? 'it is malformed');
   const given = parsed.value;
-  if (!isMapping(given)) throw invalid(path, 'it must be a mapping');
+  if (!isRecord(given)) throw invalid(path, 'it must be a mapping');
   const allowed: readonly string[] = ['apiVersion', 'kind', ...fields];
   const refused = Object.keys(given).find((key) => !allowed.includes(key));
   if (refused !== undefined) {
@@ -53,14 +55,10 @@ export function parseAgentSettings(text: string, path: string, flags: SettingFla
     ...given,
     ...(flags.interface !== null && { interface: flags.interface }),
     ...(flags.httpListen !== null &&
-      isMapping(http) && { http: { ...http, listen: flags.httpListen } }),
+      isRecord(http) && { http: { ...http, listen: flags.httpListen } }),
   };
   const { node, cluster, role, listen, advertise, ...settings } = parseAgentConfig(document, path);
   return settings;
-}
-
-function isMapping(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 function invalid(path: string, problem: string): OperatingError {

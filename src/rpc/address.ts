@@ -1,8 +1,7 @@
 /** Parses member addresses, `host:port`. The host is a name, IPv4, or IPv6 in brackets. */
 
 import { isHostName } from '../base/host-name.ts';
-import { hostPort, portOf } from '../base/ip.ts';
-import { plainAddress } from './tls/handshake-gate.ts';
+import { hostPort, plainAddress, portOf } from '../base/ip.ts';
 
 export interface HostPort {
   readonly host: string;

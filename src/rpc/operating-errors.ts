@@ -7,6 +7,7 @@
 import { Metadata, type ServiceError, type StatusObject, status } from '@grpc/grpc-js';
 import { agentHints } from '../base/agent-hints.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
+import { isRecord, parseJson } from '../base/json.ts';
 import { MAX_ERROR_BYTES } from './limits.ts';
 
 const errorKey = 'holdfast-error-bin';
@@ -70,10 +71,6 @@ function pack(error: {
 }
 
 function parse(bytes: Buffer): Readonly<Record<string, unknown>> | null {
-  try {
-    const value: unknown = JSON.parse(bytes.toString('utf8'));
-    return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : null;
-  } catch {
-    return null;
-  }
+  const value = parseJson(bytes.toString('utf8'));
+  return isRecord(value) ? value : null;
 }

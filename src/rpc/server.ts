@@ -3,9 +3,11 @@
  * Raft transport, and the forwarding of requests to the leader. The layer is constructed early, but
  * is started only once the node can answer requests.
  */
+
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../base/clock.ts';
+import { plainAddress } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
@@ -29,7 +31,7 @@ import type { MembershipNotice } from './raft/plain-stream.ts';
 import { raftService } from './raft/service.ts';
 import { type PeerView, RaftTransport } from './raft/transport.ts';
 import { Refusals } from './refusals.ts';
-import { defaultGateLimits, type GateLimits, plainAddress } from './tls/handshake-gate.ts';
+import { defaultGateLimits, type GateLimits } from './tls/handshake-gate.ts';
 import { NodeTls, type TlsMaterial } from './tls/material.ts';
 import {
   isEndorsedByVoter,

@@ -5,8 +5,10 @@
  * - `moved` is created by an operator who has moved the data to this machine. It confirms that the
  *   previous machine is permanently off.
  */
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { optionalText } from '../base/optional-files.ts';
 
 const NOTE = 'aside';
 const WORD = 'moved';
@@ -86,10 +88,5 @@ export function consumeMoveMarker(dataDir: string): boolean {
 }
 
 function read(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8').trim();
-  } catch {
-    // The file is missing, or this user cannot read it.
-    return null;
-  }
+  return optionalText(path)?.trim() ?? null;
 }

@@ -5,8 +5,8 @@
  * A gratuitous ARP has the VIP as sender and target. It is sent as a request and as a reply,
  * because some stacks learn from only one of them.
  */
-import { assert, defined } from '../base/assert.ts';
-import { formatIp, parseIp } from '../base/ip.ts';
+import { assert } from '../base/assert.ts';
+import { formatIp, ipBytes } from '../base/ip.ts';
 
 export interface ArpPacket {
   readonly operation: 'request' | 'reply';
@@ -128,7 +128,7 @@ export function formatMac(bytes: Uint8Array): string {
 }
 
 function ipv4Bytes(address: string): Uint8Array {
-  const bytes = defined(parseIp(address), `address ${address}`);
+  const bytes = ipBytes(address);
   assert(bytes.length === 4, `${address} is not IPv4`);
   return bytes;
 }

@@ -4,8 +4,8 @@
  * solicitation from `::` to an ARP probe (RFC 4862).
  */
 
-import { assert, defined } from '../base/assert.ts';
-import { formatIp, parseIp } from '../base/ip.ts';
+import { assert } from '../base/assert.ts';
+import { formatIp, ipBytes } from '../base/ip.ts';
 import { ipChecksum } from '../base/ip-checksum.ts';
 import { formatMac, type InvalidFrame, parseMac } from './arp.ts';
 
@@ -184,7 +184,7 @@ function solicitedNode(target: Uint8Array): string {
 }
 
 function ipv6Bytes(address: string): Uint8Array {
-  const bytes = defined(parseIp(address), `address ${address}`);
+  const bytes = ipBytes(address);
   assert(bytes.length === 16, `${address} is not IPv6`);
   return bytes;
 }

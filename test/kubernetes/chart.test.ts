@@ -1,4 +1,5 @@
 /** Real Helm and `holdfast manifest` render the same objects. helm.test.ts runs them. */
+
 import assert from 'node:assert/strict';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +9,7 @@ import type { KubernetesObject, V1DaemonSet, V1PodSpec, V1Role } from '@kubernet
 import { parse, parseAllDocuments } from 'yaml';
 import { root } from '../../packaging/bundle.ts';
 import { chartDirectory } from '../../packaging/chart/files.ts';
-import { isMapping } from '../../src/cli/manifest/template.ts';
+import { isRecord } from '../../src/base/json.ts';
 import { valuesSchema } from '../../src/cli/manifest/values.ts';
 import { must } from '../lab/harness/shell.ts';
 import { command } from '../unit/cli/world.ts';
@@ -182,7 +183,7 @@ test('without voters, the chart has no cluster-wide permissions', async () => {
 
 test('a blank file, group or value has its defaults', async () => {
   const blanked = (node: unknown, depth: number): object | null =>
-    depth > 0 && isMapping(node) && Object.keys(node).length > 0
+    depth > 0 && isRecord(node) && Object.keys(node).length > 0
       ? Object.fromEntries(Object.entries(node).map(([key, it]) => [key, blanked(it, depth - 1)]))
       : null;
   const expected = await renderBothWays({});

@@ -34,6 +34,12 @@ export const rules: readonly Rule[] = [
     why: 'writes files, so pure modules must not import it',
   },
   {
+    path: 'base/optional-files.ts',
+    adapter: true,
+    may: ['node:fs'],
+    why: 'reads files, so pure modules must not import it',
+  },
+  {
     path: 'raft',
     may: ['base/assert.ts', 'type base'],
     why: 'deterministic, so that the simulator can replay millions of steps',
@@ -42,6 +48,7 @@ export const rules: readonly Rule[] = [
     path: 'storage',
     may: [
       'base',
+      'base/optional-files.ts',
       'base/atomic-file.ts',
       'raft/types.ts',
       'raft/message.ts',
@@ -267,6 +274,7 @@ export const rules: readonly Rule[] = [
     path: 'linux',
     may: [
       'base',
+      'base/optional-files.ts',
       'base/atomic-file.ts',
       'type vip',
       'type lb',

@@ -223,8 +223,7 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
 
     const status = await untilRunning(context, agent, timeoutMs);
     if (options.crds) await untilEstablished(context, kubeconfig, definitions, timeoutMs);
-    const isIgnored = probe.token !== undefined && status.connected && !status.hasProbeToken;
-    const problem = isIgnored ? 'upgrade all members, then connect again' : probe.problem;
+    const { problem } = probe;
     if (problem !== undefined)
       context.terminal.err(`warning: the health check gets no credentials: ${problem}\n`);
     const speakers = speakerNeed(members, nodes);

@@ -2,12 +2,13 @@
  * Reads the chart's values back from the speakers' DaemonSet, so that an upgrade keeps them. The
  * inverse of `manifest/installation.ts`, without the image's name. Pure.
  */
+
 import type { V1Container, V1DaemonSet } from '@kubernetes/client-node';
+import { isRecord } from '../../base/json.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { checkedValues } from '../manifest/documents.ts';
 import { agentConfigKey } from '../manifest/installation.ts';
 import { agentContainer, wiping } from '../manifest/resources.ts';
-import { isMapping } from '../manifest/template.ts';
 import { type Values, valuesSchema } from '../manifest/values.ts';
 
 /**
@@ -50,10 +51,10 @@ export function changedValues(daemonSet: V1DaemonSet, changes: unknown): Values 
  *   `agentConfig`
  */
 function overlaid(running: unknown, changes: unknown, defaults: unknown): unknown {
-  const isGroup = defaults === null || (isMapping(defaults) && Object.keys(defaults).length > 0);
-  if (!isGroup || !isMapping(running) || !isMapping(changes)) return changes;
+  const isGroup = defaults === null || (isRecord(defaults) && Object.keys(defaults).length > 0);
+  if (!isGroup || !isRecord(running) || !isRecord(changes)) return changes;
   const changed = Object.entries(changes).map(([key, child]) => {
-    const own = isMapping(defaults) && key !== 'agentConfig' ? defaults[key] : null;
+    const own = isRecord(defaults) && key !== 'agentConfig' ? defaults[key] : null;
     return [key, overlaid(running[key], child, own)] as const;
   });
   const entries = Object.entries({ ...running, ...Object.fromEntries(changed) });

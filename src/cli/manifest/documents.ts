@@ -2,6 +2,7 @@
 
 import { OperatingError } from '../../base/errors.ts';
 import { parseInterfaceSelector } from '../../base/interface-selector.ts';
+import { isRecord } from '../../base/json.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import {
   MAX_POOL_RANGES,
@@ -15,7 +16,7 @@ import { resourceDefinitions } from '../../services/resources/definitions.ts';
 import { formatKubernetesYaml } from '../yaml.ts';
 import alertRules from './gen/alert-rules.json' with { type: 'json' };
 import { installation } from './installation.ts';
-import { isMapping, type Release, render } from './template.ts';
+import { type Release, render } from './template.ts';
 import { type Values, valuesSchema } from './values.ts';
 
 export function definitionsYaml(): string {
@@ -61,7 +62,7 @@ async function readDocument(file: string): Promise<unknown> {
 
 /** As with Helm, a known key that is left blank has its default. */
 function withoutBlanks(node: unknown, defaults: unknown = valuesSchema.parse({})): unknown {
-  if (!isMapping(node) || !isMapping(defaults)) return node;
+  if (!isRecord(node) || !isRecord(defaults)) return node;
   return Object.fromEntries(
     Object.entries(node)
       .filter(([key, child]) => child !== null || !Object.hasOwn(defaults, key))

@@ -5,6 +5,7 @@
  * as Go template text. Pure.
  */
 
+import { isRecord } from '../../base/json.ts';
 import { splitRanges } from '../../cluster/spec/pools.ts';
 import { version } from '../../config/version.ts';
 import { type Values, valuesSchema } from './values.ts';
@@ -114,7 +115,7 @@ export function merged(base: Operand, override: Operand): Expression {
 }
 
 function merge(base: unknown, override: unknown): unknown {
-  if (!isMapping(base) || !isMapping(override)) return override;
+  if (!isRecord(base) || !isRecord(override)) return override;
   const entries = Object.entries(override).map(([key, it]) => [key, merge(base[key], it)]);
   return { ...base, ...Object.fromEntries(entries) };
 }
@@ -146,9 +147,7 @@ export function labelPart(label: Expression, index: 0 | 1): Expression {
 export function json(operand: Expression): Expression {
   // Go's JSON encoder sorts the keys, so `render` must sort them too to give the same text.
   const sorted = (_: string, it: unknown): unknown =>
-    isMapping(it)
-      ? Object.fromEntries(Object.entries(it).sort(([a], [b]) => (a < b ? -1 : 1)))
-      : it;
+    isRecord(it) ? Object.fromEntries(Object.entries(it).sort(([a], [b]) => (a < b ? -1 : 1))) : it;
   return call('toRawJson', [operand], ([only]) => JSON.stringify(only, sorted));
 }
 
@@ -182,10 +181,6 @@ function isSet(operand: unknown): boolean {
 
 export function isObject(node: unknown): node is object {
   return typeof node === 'object' && node !== null;
-}
-
-export function isMapping(node: unknown): node is Readonly<Record<string, unknown>> {
-  return isObject(node) && !Array.isArray(node);
 }
 
 /** Returns undefined for a conditional whose condition does not hold. */

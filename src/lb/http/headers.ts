@@ -3,7 +3,9 @@
  * X-Forwarded-For header that the request already has. So only the last address in that header is
  * one that this proxy has seen itself.
  */
+
 import type { IncomingMessage } from 'node:http';
+import { plainAddress } from '../../base/ip.ts';
 
 export interface Arrival {
   /** The remote address of the client's socket. */
@@ -24,11 +26,6 @@ export function forwardedHeaders(
     'x-forwarded-proto': encrypted ? 'https' : 'http',
     ...(headers.host !== undefined && { 'x-forwarded-host': headers.host }),
   };
-}
-
-/** Converts an IPv4-mapped IPv6 address to dotted IPv4. */
-export function plainAddress(address: string): string {
-  return address.startsWith('::ffff:') && address.includes('.') ? address.slice(7) : address;
 }
 
 /** The request line and headers for the backend, unchanged except for the forwarding headers. */

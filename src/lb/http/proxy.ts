@@ -13,6 +13,7 @@ import { createSecureContext, TLSSocket } from 'node:tls';
 import { createProxyServer, type ServerOptions } from 'http-proxy-3';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { plainAddress } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import { trustReader } from '../health/tls-trust.ts';
@@ -21,7 +22,7 @@ import type { ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 import { HttpClient } from './client.ts';
-import { forwardedHeaders, plainAddress, requestHead } from './headers.ts';
+import { forwardedHeaders, requestHead } from './headers.ts';
 import { Silence } from './silence.ts';
 import { NoBackendError, Upstreams } from './upstreams.ts';
 

@@ -3,6 +3,7 @@
  * so there is no negotiation. Messages are still validated here, and invalid ones are reported.
  */
 
+import { isRecord } from '../../base/json.ts';
 import type { ServerCertificate } from '../health/certificates.ts';
 import { type ConnectFailure, type Health, TIERS } from '../health/health.ts';
 import type { BackendView, DesiredFrontend, HttpOptions, IdleLimit } from '../ports.ts';
@@ -187,10 +188,6 @@ const isTextOrNull: Check = (value) => value === null || typeof value === 'strin
 
 function isCount(value: unknown): value is number {
   return typeof value === 'number' && Number.isFinite(value) && value >= 0;
-}
-
-function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 function isArrayOf<T>(value: unknown, isItem: (item: unknown) => item is T): value is readonly T[] {

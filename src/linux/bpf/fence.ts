@@ -4,10 +4,10 @@
  * The next agent attaches its own, closed fence before it removes the old one.
  */
 
-import { assert, defined } from '../../base/assert.ts';
+import { assert } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { mappedIp } from '../../base/ip.ts';
+import { mappedBytes } from '../../base/ip.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
@@ -128,7 +128,7 @@ export class EbpfFence implements HostFence {
     if (!this.#swept) this.#takeOver(wanted);
     for (const address of [...this.#guardedVips]) {
       if (addresses.has(address)) continue;
-      deleteFromMap(this.#maps.vips, key(address));
+      deleteFromMap(this.#maps.vips, mappedBytes(address));
       this.#guardedVips.delete(address);
     }
     this.#weakHost.set(vips, () => this.suffices(vips));
@@ -155,7 +155,7 @@ export class EbpfFence implements HostFence {
 
   #note(address: string): void {
     const kind = this.#relayed.vips.has(address) ? Vip.relayed : Vip.held;
-    updateMap(this.#maps.vips, key(address), u32(kind));
+    updateMap(this.#maps.vips, mappedBytes(address), u32(kind));
   }
 
   lags(address: string): boolean {
@@ -208,7 +208,7 @@ export class EbpfFence implements HostFence {
   disarm(): void {
     this.shut();
     for (const index of [...this.#guardedLinks]) this.#detach(index);
-    for (const address of this.#guardedVips) deleteFromMap(this.#maps.vips, key(address));
+    for (const address of this.#guardedVips) deleteFromMap(this.#maps.vips, mappedBytes(address));
     this.#guardedVips.clear();
     this.allowBlocking(true);
     this.#weakHost.set([]);
@@ -283,8 +283,4 @@ export class EbpfFence implements HostFence {
     removeNftFence();
     this.#swept = true;
   }
-}
-
-function key(address: string): Uint8Array {
-  return defined(mappedIp(address), `address ${address}`);
 }

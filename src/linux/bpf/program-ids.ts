@@ -3,10 +3,12 @@
  * the kernel shows only the id of a TCX program, so a later agent or `cleanup` needs this file to
  * recognize one whose clsact filter has been deleted. The kernel does not reuse ids within a boot.
  */
+
 import { readFileSync } from 'node:fs';
 import { appendFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeAtomicallySync } from '../../base/atomic-file.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { queryTcx, Tcx } from './syscall.ts';
@@ -21,7 +23,7 @@ export function programIdsPath(dataDir: string): string {
 /** Loads the programs of earlier agents. */
 export function loadProgramIds(dataDir: string): void {
   const boot = bootId();
-  for (const line of readLines(programIdsPath(dataDir))) {
+  for (const line of optionalText(programIdsPath(dataDir))?.split('\n') ?? []) {
     const [, lineBoot, id, name] = /^(\S+) (\d{1,10}) (\w{1,15})$/.exec(line) ?? [];
     if (lineBoot === boot && name !== undefined) names.set(Number(id), name);
   }
@@ -60,14 +62,6 @@ export function recordedName(id: number): string | undefined {
 
 function bootId(): string {
   return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
-}
-
-function readLines(path: string): readonly string[] {
-  try {
-    return readFileSync(path, 'utf8').split('\n');
-  } catch {
-    return [];
-  }
 }
 
 function attachedIds(): ReadonlySet<number> {

@@ -1,6 +1,5 @@
 /** Brings the routing rules and tables of the pools' gateways up to date, over rtnetlink. */
-import { defined } from '../../base/assert.ts';
-import { formatIp, type IpFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { GatewayRoute, RouteFacts } from '../../vip/gateway.ts';
 import type { LinkAddress } from '../../vip/ports.ts';
 import {
@@ -33,7 +32,6 @@ const [RTA_GATEWAY, RTNH_F_ONLINK] = [5, 4];
 const ENETDOWN = 100;
 
 const families = [4, 6] as const;
-const bytesOf = (address: string): Uint8Array => defined(parseIp(address), `address ${address}`);
 
 interface Route {
   readonly family: IpFamily;
@@ -117,7 +115,7 @@ function routesOf(socket: NetlinkSocket, route: GatewayRoute): readonly Route[] 
   // Even without an address on the link, the host may have a direct route to the subnet of the
   // gateway or the pool. Such routes are copied into the pool's table.
   const routed = [gateway, route.ranges[0]?.split('-')[0] ?? gateway].flatMap((address) => {
-    const found = address.startsWith('fe80:') ? null : routeTo(socket, bytesOf(address), null);
+    const found = address.startsWith('fe80:') ? null : routeTo(socket, ipBytes(address), null);
     const isOnLink = found?.index === index && found.gateway === null && found.prefixLength > 0;
     return isOnLink ? [{ address, prefixLength: found.prefixLength }] : [];
   });
@@ -129,7 +127,7 @@ function routesOf(socket: NetlinkSocket, route: GatewayRoute): readonly Route[] 
 
 function networkOf({ address, prefixLength }: LinkAddress): LinkAddress {
   const maskAt = (at: number): number => 0xff00 >> Math.min(8, Math.max(0, prefixLength - 8 * at));
-  return { address: formatIp(bytesOf(address).map((it, at) => it & maskAt(at))), prefixLength };
+  return { address: formatIp(ipBytes(address).map((it, at) => it & maskAt(at))), prefixLength };
 }
 
 function changeRoute(socket: NetlinkSocket, type: number, route: Route): void {
@@ -139,9 +137,9 @@ function changeRoute(socket: NetlinkSocket, type: number, route: Route): void {
     Uint8Array.of(afOf(family), to.prefixLength, 0, 0, 0, RTPROT_KERNEL, scope, RTN_UNICAST),
     u32(gateway === null ? 0 : RTNH_F_ONLINK),
     attribute(RTA_TABLE, u32(table)),
-    attribute(RTA_DST, bytesOf(to.address)),
+    attribute(RTA_DST, ipBytes(to.address)),
     attribute(RTA_OIF, u32(index)),
-    ...(gateway === null ? [] : [attribute(RTA_GATEWAY, bytesOf(gateway))]),
+    ...(gateway === null ? [] : [attribute(RTA_GATEWAY, ipBytes(gateway))]),
   ]);
   const [flags, verb] =
     type === RTM_NEWROUTE ? [NLM_F_CREATE | NLM_F_REPLACE, 'add'] : [0, 'delete'];

@@ -3,9 +3,10 @@
  * Red Hat's network scripts, keepalived and kube-vip. They are only read, to show the operator
  * where an address comes from.
  */
-import { readdirSync, readFileSync } from 'node:fs';
+
 import { join } from 'node:path';
 import { canonicalIp } from '../../base/ip.ts';
+import { optionalNames, optionalText } from '../../base/optional-files.ts';
 
 /** Folders, and which of their files count. */
 const PLACES: readonly (readonly [folder: string, files: RegExp])[] = [
@@ -29,26 +30,15 @@ const ADDRESSES = /[0-9a-f]*[.:][0-9a-f.:]+/gi;
  */
 export function filesNaming(address: string, root = '/'): readonly string[] {
   return PLACES.flatMap(([folder, files]) =>
-    namesIn(join(root, folder))
+    optionalNames(join(root, folder))
+      .sort()
       .filter((name) => files.test(name))
       .map((name) => join(root, folder, name))
       .filter((path) => names(path, address)),
   );
 }
 
-function namesIn(folder: string): readonly string[] {
-  try {
-    return readdirSync(folder).sort();
-  } catch {
-    return [];
-  }
-}
-
 function names(path: string, address: string): boolean {
-  try {
-    const text = readFileSync(path, 'utf8').replaceAll(COMMENT, '');
-    return (text.match(ADDRESSES) ?? []).some((each) => canonicalIp(each) === address);
-  } catch {
-    return false;
-  }
+  const text = optionalText(path)?.replaceAll(COMMENT, '');
+  return (text?.match(ADDRESSES) ?? []).some((each) => canonicalIp(each) === address);
 }

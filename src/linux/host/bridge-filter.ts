@@ -4,8 +4,10 @@
  * would have to leave by the port on which it arrived. A bridge does not do that, so the client
  * hangs.
  */
+
 import { readFileSync } from 'node:fs';
 import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import { listLinks, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 
@@ -61,9 +63,5 @@ export function bridgeBeforePods(nodes: readonly string[]): string | null {
  * its file does not exist.
  */
 function isSet(family: IpFamily): boolean {
-  try {
-    return readFileSync(`/proc/sys/net/bridge/${SETTING[family]}`, 'utf8').trim() !== '0';
-  } catch {
-    return false;
-  }
+  return (optionalText(`/proc/sys/net/bridge/${SETTING[family]}`) ?? '0').trim() !== '0';
 }

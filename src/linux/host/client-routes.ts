@@ -6,8 +6,8 @@
  * representative clients, and sends no packets.
  */
 
-import { readFileSync } from 'node:fs';
 import { formatIp, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import { nextTurn } from '../../base/slices.ts';
 import {
   RT_SCOPE_UNIVERSE,
@@ -135,13 +135,8 @@ function nameOf(index: number): string {
  * change it. For IPv6 it is global.
  */
 function passesOn(link: string): boolean {
-  try {
-    return readFileSync(`/proc/sys/net/ipv4/conf/${link}/forwarding`, 'utf8').trim() !== '0';
-  } catch {
-    // The setting cannot be read if the link has just been removed. That is not reported as a
-    // fault.
-    return true;
-  }
+  // The setting cannot be read if the link has just been removed. That is not reported as a fault.
+  return optionalText(`/proc/sys/net/ipv4/conf/${link}/forwarding`)?.trim() !== '0';
 }
 
 const notPassedOn = (link: string): string =>

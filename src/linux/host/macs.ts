@@ -3,7 +3,7 @@
  * slaves. The MACs that are not random are also listed separately, because a random MAC changes at
  * each boot and so cannot identify the machine.
  */
-import { readdirSync, readFileSync } from 'node:fs';
+import { optionalNames, optionalText } from '../../base/optional-files.ts';
 import type { Link } from '../../vip/ports.ts';
 
 /** `addr_assign_type` of a MAC that the kernel generated (linux/netdevice.h). */
@@ -20,26 +20,16 @@ export function hostMacs(links: readonly Link[]): HostMacs {
   const own = links.filter(({ loopback, mac }) => !loopback && mac !== null);
   const macs = own.flatMap(({ mac }) => (mac === null ? [] : [mac]));
   const stable = own.filter(({ name }) => read(name, 'addr_assign_type') !== NET_ADDR_RANDOM);
-  const permanent = names().flatMap((name) => read(name, 'bonding_slave/perm_hwaddr') ?? []);
+  const permanent = optionalNames(NET_CLASS).flatMap(
+    (name) => read(name, 'bonding_slave/perm_hwaddr') ?? [],
+  );
   return {
     all: new Set([...macs, ...permanent]),
     stable: new Set(stable.flatMap(({ mac }) => (mac === null ? [] : [mac]))),
   };
 }
 
-function names(): readonly string[] {
-  try {
-    return readdirSync(NET_CLASS);
-  } catch {
-    return [];
-  }
-}
-
 /** Null if the attribute does not exist, or /sys belongs to another namespace. */
 function read(link: string, what: string): string | null {
-  try {
-    return readFileSync(`${NET_CLASS}/${link}/${what}`, 'utf8').trim();
-  } catch {
-    return null;
-  }
+  return optionalText(`${NET_CLASS}/${link}/${what}`)?.trim() ?? null;
 }

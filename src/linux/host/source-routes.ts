@@ -7,9 +7,9 @@
  * so this one must not remain when the fence is gone. The routes therefore belong to a TUN device,
  * which carries no packets. The kernel deletes the device and its routes when this process ends.
  */
+
 import { closeSync } from 'node:fs';
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -46,7 +46,7 @@ export class SourceRoutes {
     // destination, and so takes precedence over the kernel's own.
     const request = { type: RTM_NEWROUTE, flags: NLM_F_CREATE, what: `add a route to ${vip}` };
     for (const route of this.#routesTo(vip)) {
-      const payload = Buffer.concat([route, attribute(RTA_PREFSRC, bytesOf(source))]);
+      const payload = Buffer.concat([route, attribute(RTA_PREFSRC, ipBytes(source))]);
       unless([Errno.EEXIST], () => this.#socket.acknowledge({ ...request, payload }));
     }
   }
@@ -70,7 +70,7 @@ export class SourceRoutes {
    * sources, so there are two, one for each half of the address space.
    */
   #routesTo(vip: string): readonly Buffer[] {
-    const bytes = bytesOf(vip);
+    const bytes = ipBytes(vip);
     const isIpv4 = bytes.length === 4;
     const route = Buffer.concat([
       // struct rtmsg
@@ -82,11 +82,7 @@ export class SourceRoutes {
     ]);
     if (isIpv4) return [route];
     return ['8000::', '::'].map((half) =>
-      Buffer.concat([route, attribute(RTA_SRC, bytesOf(half))]),
+      Buffer.concat([route, attribute(RTA_SRC, ipBytes(half))]),
     );
   }
-}
-
-function bytesOf(address: string): Uint8Array {
-  return defined(parseIp(address), `address ${address}`);
 }

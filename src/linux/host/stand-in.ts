@@ -4,8 +4,7 @@
  * on replying for the address in between, and neither program notices it. It has a limited
  * lifetime, so it disappears even if nobody removes it.
  */
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { interfaceIndex } from '../libc.ts';
 import { addAddress, deleteAddress, listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
@@ -38,7 +37,7 @@ export class StandIn {
         { address, interface: LOOPBACK },
         {
           index,
-          bytes: defined(parseIp(address), address),
+          bytes: ipBytes(address),
           label: null,
           protocol: PROTOCOL,
           metric: 0,
@@ -65,7 +64,7 @@ export class StandIn {
     const index = interfaceIndex(LOOPBACK);
     for (const row of listAddresses(this.#socket)) {
       if (row.index !== index || !this.#addresses.includes(row.address)) continue;
-      deleteAddress(this.#socket, row, defined(parseIp(row.address), row.address));
+      deleteAddress(this.#socket, row, ipBytes(row.address));
     }
     this.#socket.close();
   }

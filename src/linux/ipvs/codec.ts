@@ -4,7 +4,7 @@
  */
 
 import { defined } from '../../base/assert.ts';
-import { formatIp, ipFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, ipBytes, ipFamily } from '../../base/ip.ts';
 import { NLA_F_NESTED } from '../constants.ts';
 import { attribute, cString, decodeAttributes, fromCString, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6 } from '../sockets/socket-address.ts';
@@ -140,7 +140,7 @@ export function encodeService(service: IpvsService): Buffer {
 
 const destKeyAttributes = ({ address, port }: IpvsDestKey): readonly Buffer[] => {
   const bytes = Buffer.alloc(16);
-  bytes.set(defined(parseIp(address), 'the address of a destination'));
+  bytes.set(ipBytes(address));
   return [
     attribute(DEST_ADDR, bytes),
     attribute(DEST_PORT, port16(port)),

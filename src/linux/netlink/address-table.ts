@@ -11,10 +11,9 @@
  * no such address, the VIP gets host scope, with which it is never a source. That scope is not used
  * otherwise, because the kernel lists host-scope addresses first.
  */
-import { defined } from '../../base/assert.ts';
 import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { type IpFamily, parseIp } from '../../base/ip.ts';
+import { type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { AddressTable, DefaultRoute, Link, VipPlacement } from '../../vip/ports.ts';
 import { hasBondWithPortMacs, portMacsBelow } from '../host/bonds.ts';
 import { changeSettingAtOnce, readSetting } from '../host/sysctls.ts';
@@ -131,7 +130,7 @@ export function defaultRoute(
 ): DefaultRoute | null {
   const wanted = interfaceName === undefined ? null : interfaceIndex(interfaceName);
   if (wanted === 0) return null;
-  const destination = defined(parseIp(ANYWHERE[family]), 'an address');
+  const destination = ipBytes(ANYWHERE[family]);
   const route = routeTo(socket, destination, wanted);
   if (route === null || route.prefixLength !== 0) return null;
   const name = nameOfInterface(route.index);
@@ -205,7 +204,7 @@ function putOne(
   vip: VipPlacement,
   lifetimeSeconds: number,
 ): void {
-  const bytes = defined(parseIp(vip.address), `address ${vip.address}`);
+  const bytes = ipBytes(vip.address);
   const label = `${vip.interface}:${OUR_LABEL}`;
   const row = misplaced.get(vip.address);
   if (row !== undefined) removeRow(socket, row);
@@ -239,7 +238,7 @@ export function removeAddresses(socket: NetlinkSocket, addresses: readonly strin
 }
 
 function removeRow(socket: NetlinkSocket, row: AddressRow): void {
-  const bytes = defined(parseIp(row.address), `address ${row.address}`);
+  const bytes = ipBytes(row.address);
   if (bytes.length === 4 && row.prefixLength < 32) keepNeighbors(row.index);
   // The address may have expired, or its interface gone, since it was listed.
   unless([Errno.EADDRNOTAVAIL, Errno.ENODEV], () => deleteAddress(socket, row, bytes));

@@ -4,8 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
-import { defined } from '../../base/assert.ts';
-import { type IpFamily, parseIp } from '../../base/ip.ts';
+import { type IpFamily, ipBytes, parseIp } from '../../base/ip.ts';
 import { RT_SCOPE_LINK, RTA_DST, RTA_OIF, RTA_TABLE, RTN_UNICAST } from '../constants.ts';
 import { readSetting } from '../host/sysctls.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
@@ -78,7 +77,7 @@ export class RouteDevice {
 
   #route(address: string): Buffer {
     const { table, protocol } = this.#options;
-    const bytes = defined(parseIp(address), `address ${address}`);
+    const bytes = ipBytes(address);
     const family = bytes.length === 4 ? AF_INET : AF_INET6;
     return Buffer.concat([
       // struct rtmsg

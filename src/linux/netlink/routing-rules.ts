@@ -1,6 +1,5 @@
 /** The rules of `ip rule`, over rtnetlink. */
-import { defined } from '../../base/assert.ts';
-import { formatIp, type IpFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { LinkAddress } from '../../vip/ports.ts';
 import { Errno, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString, u32 } from './message.ts';
@@ -56,7 +55,7 @@ export function changeRule(socket: NetlinkSocket, verb: 'add' | 'delete', rule: 
   const { family, priority, mark, mask, table, iif, from, to } = rule;
   const action = table !== 0 ? FR_ACT_TO_TBL : rule.goto !== 0 ? FR_ACT_GOTO : FR_ACT_NOP;
   const prefix = (type: number, it: LinkAddress | null): Buffer[] =>
-    it === null ? [] : [attribute(type, defined(parseIp(it.address), 'a prefix'))];
+    it === null ? [] : [attribute(type, ipBytes(it.address))];
   const payload = Buffer.concat([
     Uint8Array.of(afOf(family), to?.prefixLength ?? 0, from?.prefixLength ?? 0, 0, 0, 0, 0, action),
     u32(0),

@@ -9,8 +9,7 @@
  * rule, loading can take so long that the lease expires.
  */
 
-import { defined } from '../../base/assert.ts';
-import { type IpFamily, parseIp } from '../../base/ip.ts';
+import { type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { oneOf } from './nft.ts';
 import { addSet, declareSet, type FieldType } from './sets.ts';
@@ -70,8 +69,7 @@ export function pairOf(address: string): string {
  * bytes into the packet.
  */
 export function hasTarget(addresses: readonly string[]): string {
-  const hexOf = (address: string): string =>
-    `0x${Buffer.from(defined(parseIp(address), `address ${address}`)).toString('hex')}`;
+  const hexOf = (address: string): string => `0x${Buffer.from(ipBytes(address)).toString('hex')}`;
   return `@nh,384,128 ${oneOf(addresses.map(hexOf))}`;
 }
 

@@ -4,9 +4,8 @@
  * this process.
  */
 
-import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
-import { ipFamily, parseIp } from '../../base/ip.ts';
+import { ipBytes, ipFamily } from '../../base/ip.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { Claim, ClaimSource, VipPlacement } from '../../vip/ports.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
@@ -211,6 +210,6 @@ function takeOneOf(values: readonly number[]): FilterStep[] {
 
 /** Four bytes of an address as a number in host order, as a filter compares them. */
 function word(address: string, at: number): number {
-  const bytes = Buffer.from(defined(parseIp(address), `address ${address}`));
+  const bytes = Buffer.from(ipBytes(address));
   return bytes.readUInt32BE(at);
 }

@@ -1,6 +1,5 @@
 /** Encodes ICMP echo requests to a chosen MAC address, and recognizes their replies. Pure. */
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { ipChecksum } from '../../base/ip-checksum.ts';
 import type { PingTarget } from '../../vip/ports.ts';
 import { Ethertype, type FilterStep, FRAME_BYTES } from './packet-socket.ts';
@@ -27,7 +26,7 @@ const layouts = {
 
 export function echoRequest(from: string, to: PingTarget, id: number, sequence: number): Buffer {
   const addresses = Buffer.concat(
-    [to.source, to.destination ?? to.address].map((it) => defined(parseIp(it), `address ${it}`)),
+    [to.source, to.destination ?? to.address].map((it) => ipBytes(it)),
   );
   const isIpv6 = to.source.includes(':');
   const { protocolAt, protocol, markAt, icmpAt, request } = layouts[isIpv6 ? 6 : 4];

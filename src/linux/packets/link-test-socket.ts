@@ -4,8 +4,7 @@
  * packets bypass a CNI's tc programs too, so a program that dropped the test's frames would give a
  * false result.
  */
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { RTA_DST, SOL_SOCKET } from '../constants.ts';
 import { check, ioctl, KernelError, setSocketOption } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
@@ -72,7 +71,7 @@ const ROUTE_PROTOCOL = 73;
 const [LDW, LDH, JEQ, RET] = [0x20, 0x28, 0x15, 0x06];
 
 function serverBytes(family: 4 | 6): Buffer {
-  return Buffer.from(defined(parseIp(LINK_TEST_ADDRESSES[family].server), 'an address'));
+  return Buffer.from(ipBytes(LINK_TEST_ADDRESSES[family].server));
 }
 
 function toServerAddress(): readonly FilterStep[] {
@@ -119,7 +118,7 @@ export function removeLinkTestRoutes(): void {
 function changeRoutes(type: number, flags: number): void {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   for (const { client } of Object.values(LINK_TEST_ADDRESSES)) {
-    const bytes = defined(parseIp(client), 'an address');
+    const bytes = ipBytes(client);
     const payload = Buffer.concat([
       // struct rtmsg. The prefix is one bit shorter than an address, so that it covers both the
       // test's client address and its server address.

@@ -9,7 +9,7 @@
 import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { defined } from '../../base/assert.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { RT_SCOPE_LINK, RTA_DST, RTA_OIF, RTN_UNICAST } from '../constants.ts';
 import { check, Errno, interfaceIndex, ioctl, unless } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
@@ -138,7 +138,7 @@ function start(name: string): void {
  * export.
  */
 function addRoute(socket: NetlinkSocket, address: string, type: number, scope: number): void {
-  const bytes = defined(parseIp(address), `address ${address}`);
+  const bytes = ipBytes(address);
   const payload = Buffer.concat([
     // struct rtmsg
     Uint8Array.of(bytes.length === 4 ? AF_INET : AF_INET6, bytes.length * 8, 0, 0),

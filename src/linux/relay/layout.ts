@@ -2,7 +2,7 @@
 
 import { assert, defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { formatIp, ipFamily, mappedIp, parseIp } from '../../base/ip.ts';
+import { formatIp, ipBytes, ipFamily, mappedBytes } from '../../base/ip.ts';
 import { parseSubnet } from '../../base/subnet.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
 import { AF_INET, AF_INET6 } from '../netlink/rtnetlink.ts';
@@ -64,8 +64,8 @@ export function encodeFrontend(entry: FrontendEntry): Buffer {
   value.writeUInt32LE(bitMask(entry.alive), 12);
   value.writeUInt32LE(local?.member ?? NO_MEMBER, 16);
   value.writeUInt16BE(local?.port ?? 0, 20);
-  value.set(encodeAddress(local?.address ?? '::'), 24);
-  value.set(encodeAddress(local?.former ?? '::'), 40);
+  value.set(mappedBytes(local?.address ?? '::'), 24);
+  value.set(mappedBytes(local?.former ?? '::'), 40);
   value.writeUInt32LE(entry.generation, 56);
   value.writeUInt32LE(bitMask(entry.reserve), 60);
   value.writeBigUInt64LE(BigInt(Math.ceil(entry.reorderedUntil)) * 1_000_000n, 64);
@@ -114,7 +114,7 @@ export function encodeOrders(
 /** struct frontend_key, which is also the layout of the client in struct flow_key. */
 export function endpointKey({ address, port }: Endpoint): Buffer {
   const key = Buffer.alloc(SizeOf.frontendKey);
-  key.set(encodeAddress(address));
+  key.set(mappedBytes(address));
   key.writeUInt16BE(port, 16);
   return key;
 }
@@ -129,7 +129,7 @@ export function sourceKey(frontend: Endpoint, subnet: string): Buffer {
   const key = Buffer.alloc(SizeOf.sourceKey);
   key.writeUInt32LE(8 * (SizeOf.sourceKey - 4 - network.length) + prefixLength);
   key.set(endpointKey(frontend), 8);
-  key.set(encodeAddress(formatIp(network)), 8 + SizeOf.frontendKey);
+  key.set(mappedBytes(formatIp(network)), 8 + SizeOf.frontendKey);
   return key;
 }
 
@@ -152,7 +152,7 @@ export const HandshakeField = { firstSynNs: 0, lastSynNs: 8, member: 20, syns: 2
 export function encodeNextHop(address: string): Buffer {
   const nextHop = Buffer.alloc(SizeOf.nextHop);
   nextHop.writeUInt32LE(ipFamily(address) === 4 ? AF_INET : AF_INET6);
-  nextHop.set(defined(parseIp(address), `address ${address}`), 4);
+  nextHop.set(ipBytes(address), 4);
   return nextHop;
 }
 
@@ -175,11 +175,6 @@ export function encodeProbe(member: string, sequence: number, acknowledges: numb
 
 export function decodeProbe(probe: Buffer): ProbeCounts {
   return { forwarded: probe.readUInt32LE(8), declined: probe.readUInt32LE(12) };
-}
-
-/** struct ip_address */
-function encodeAddress(address: string): Uint8Array {
-  return defined(mappedIp(address), `address ${address}`);
 }
 
 export function decodeAddress(bytes: Buffer, offset: number): string {

@@ -9,7 +9,7 @@
  */
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { ipFamily, mappedIp } from '../../base/ip.ts';
+import { ipFamily, mappedBytes } from '../../base/ip.ts';
 import { nextTurn, type Work } from '../../base/slices.ts';
 import type { ConnectionCounts, HandoverLink, HandoverTable } from '../../vip/responder.ts';
 import { KEY_BYTES, macKey } from '../bpf/fence-program.ts';
@@ -99,7 +99,7 @@ export class EbpfHandovers implements HandoverTable {
   track(address: string, link: HandoverLink, isSpread = false): void {
     const tracked = { id: ++this.#lastId, link, isSpread, added: 0, removed: 0 };
     this.#attach(link.index);
-    updateMap(this.maps.handovers, keyOf(address), entryOf(tracked));
+    updateMap(this.maps.handovers, mappedBytes(address), entryOf(tracked));
     this.#tracked.set(address, tracked);
   }
 
@@ -135,7 +135,7 @@ export class EbpfHandovers implements HandoverTable {
 
   forward(address: string, mac: string | null): boolean {
     const tracked = defined(this.#tracked.get(address), `the handover of ${address}`);
-    return replaceInMap(this.maps.handovers, keyOf(address), entryOf(tracked, mac));
+    return replaceInMap(this.maps.handovers, mappedBytes(address), entryOf(tracked, mac));
   }
 
   /**
@@ -146,7 +146,7 @@ export class EbpfHandovers implements HandoverTable {
   untrack(address: string, isSpread = false): void {
     if (this.#tracked.get(address)?.isSpread !== isSpread) return;
     this.#tracked.delete(address);
-    unless([Errno.ENOENT], () => deleteFromMap(this.maps.handovers, keyOf(address)));
+    unless([Errno.ENOENT], () => deleteFromMap(this.maps.handovers, mappedBytes(address)));
   }
 
   *prune(): Work {
@@ -158,7 +158,7 @@ export class EbpfHandovers implements HandoverTable {
   counts(address: string): ConnectionCounts {
     const { added = 0, removed = 0 } = this.#tracked.get(address) ?? {};
     const value = Buffer.alloc(HANDOVERS.valueBytes);
-    unless([Errno.ENOENT], () => lookUpMap(this.maps.handovers, keyOf(address), value));
+    unless([Errno.ENOENT], () => lookUpMap(this.maps.handovers, mappedBytes(address), value));
     const totalConnections = value.readUIntLE(OPENED, 6) + added;
     const ended = value.readUIntLE(CLOSED, 6) + removed;
     return { connections: Math.max(0, totalConnections - ended), totalConnections };
@@ -250,10 +250,6 @@ export class EbpfHandovers implements HandoverTable {
   }
 }
 
-export function keyOf(address: string): Uint8Array {
-  return defined(mappedIp(address), `address ${address}`);
-}
-
 /** struct handover. `next` is absent until the next hop has been chosen. */
 function entryOf({ id, link, isSpread }: Tracked, next?: string | null): Buffer {
   const fields = [u64(id), u64(link.index), macKey(link.mac), macKey(next ?? '')];
@@ -266,7 +262,7 @@ function flowOf(client: Endpoint, to: Endpoint): Buffer {
   const ports = Buffer.alloc(8);
   ports.writeUInt16BE(client.port, 0);
   ports.writeUInt16BE(to.port, 2);
-  return Buffer.concat([keyOf(client.address), keyOf(to.address), ports]);
+  return Buffer.concat([mappedBytes(client.address), mappedBytes(to.address), ports]);
 }
 
 export function u64(value: number): Buffer {

@@ -4,13 +4,13 @@
  * The map therefore has room for every port of every VIP, and a Service with many ports cannot
  * crowd out another.
  */
+import { mappedBytes } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { OpenPort } from '../../vip/responder.ts';
 import { KEY_BYTES } from '../bpf/fence-program.ts';
 import { createMap, deleteFromMap, MapType, updateMap } from '../bpf/syscall.ts';
 import { Errno, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
-import { keyOf } from './handover.ts';
 
 /** Mirrored in port-filter.h. */
 const PORTS_PER_BLOCK = 16_384;
@@ -125,7 +125,7 @@ function blockOf({ protocol, port }: OpenPort): number {
 
 /** struct port_key */
 function blockKey(address: string, id: number): Buffer {
-  return Buffer.concat([keyOf(address), u32(id >> 8), u32(id & 0xff)]);
+  return Buffer.concat([mappedBytes(address), u32(id >> 8), u32(id & 0xff)]);
 }
 
 function bitmapOf(ports: readonly OpenPort[]): Buffer {

@@ -3,10 +3,11 @@
  * first interface is in the map `vips`. Those for its further interfaces are in the map `replies`
  * of responder.bpf.c, which this file maintains.
  */
+import { mappedBytes } from '../../base/ip.ts';
 import type { OtherReply } from '../../vip/responder.ts';
 import { KEY_BYTES } from '../bpf/fence-program.ts';
 import { createMap, deleteFromMap, type MapShape, MapType, updateMap } from '../bpf/syscall.ts';
-import { keyOf, u64 } from './handover.ts';
+import { u64 } from './handover.ts';
 import type { SolicitedGroups } from './solicited-groups.ts';
 
 const REPLIES: MapShape = {
@@ -32,7 +33,7 @@ export class OtherReplies {
     if (replies.length === 0 && !this.#indexes.has(address)) return;
     const indexes = this.#indexes.get(address) ?? new Set<number>();
     this.#indexes.set(address, indexes);
-    const key = (index: number): Buffer => Buffer.concat([keyOf(address), u64(index)]);
+    const key = (index: number): Buffer => Buffer.concat([mappedBytes(address), u64(index)]);
     for (const index of indexes) {
       if (replies.some((each) => each.index === index)) continue;
       deleteFromMap(this.map, key(index));

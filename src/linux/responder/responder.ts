@@ -8,7 +8,7 @@
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
-import { formatIp } from '../../base/ip.ts';
+import { formatIp, mappedBytes } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Claim, Link, VipPlacement } from '../../vip/ports.ts';
 import type {
@@ -46,7 +46,7 @@ import { DIRECTIONS, RESPONDER_FILTER } from '../netlink/traffic-control.ts';
 import { BridgeUplinks } from './bridge-uplinks.ts';
 import { NftEgress, removeEgress } from './egress.ts';
 import { responderEgressProgram, responderIngressProgram } from './gen/responder.ts';
-import { EbpfHandovers, keyOf } from './handover.ts';
+import { EbpfHandovers } from './handover.ts';
 import { OpenPorts } from './open-ports.ts';
 import { OtherReplies } from './other-replies.ts';
 import { SolicitedGroups } from './solicited-groups.ts';
@@ -196,7 +196,7 @@ class EbpfResponder implements Responder {
     }
     for (const address of added) {
       if (this.#armed.has(address)) continue;
-      const key = keyOf(address);
+      const key = mappedBytes(address);
       updateMap(this.#maps.vips, key, NOT_HELD);
       this.#armed.set(address, key);
     }
@@ -277,7 +277,7 @@ class EbpfResponder implements Responder {
   }
 
   setHoldMode(address: string, holdMode: HoldMode, isSole = false): void {
-    const [holdModes, key] = [this.#maps.hold_modes, keyOf(address)];
+    const [holdModes, key] = [this.#maps.hold_modes, mappedBytes(address)];
     if (holdMode === 'exclusive') unless([Errno.ENOENT], () => deleteFromMap(holdModes, key));
     else updateMap(holdModes, key, u32(HOLD_MODE_VALUES[holdMode] | (isSole ? HOLD_MODE_SOLE : 0)));
   }

@@ -4,11 +4,12 @@
  * while no agent runs. The next agent and `holdfast cleanup` read the file to learn which VIPs
  * those are.
  */
-import { readFileSync } from 'node:fs';
+
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeAtomically } from '../../base/atomic-file.ts';
 import { canonicalIp } from '../../base/ip.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import type { SoleRecord } from '../../vip/responder.ts';
 import { linksWithProgram } from '../bpf/attachment.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -40,18 +41,11 @@ export function soleRecord(dataDir: string): SoleRecord {
       return writes;
     },
     left() {
-      const addresses = readLines(path).flatMap((line) => canonicalIp(line) ?? []);
+      const lines = optionalText(path)?.split('\n') ?? [];
+      const addresses = lines.flatMap((line) => canonicalIp(line) ?? []);
       return addresses.length > 0 && hasResponder() ? addresses : [];
     },
   };
-}
-
-function readLines(path: string): readonly string[] {
-  try {
-    return readFileSync(path, 'utf8').split('\n');
-  } catch {
-    return [];
-  }
 }
 
 /**

@@ -3,8 +3,7 @@
  * for a VIP are sent to that group, and NICs and switches with MLD snooping would discard them if
  * the host had not joined it. The kernel leaves the groups when this process ends.
  */
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import { IPPROTO_IPV6 } from '../constants.ts';
 import { check, closeFd, Errno, setSocketOption, socket, unless } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
@@ -36,7 +35,7 @@ export class SolicitedGroups {
    * @param id a name for this membership. An earlier membership with the same name is replaced.
    */
   join(address: string, index: number, id = address): void {
-    const suffix = defined(parseIp(address), `address ${address}`).subarray(PREFIX.length);
+    const suffix = ipBytes(address).subarray(PREFIX.length);
     // struct ipv6_mreq
     const request = Buffer.concat([PREFIX, suffix, u32(index)]);
     if (this.#joined.get(id)?.request.equals(request)) return;

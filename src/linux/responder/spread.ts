@@ -4,6 +4,7 @@
  * for it by asking one member after another. Members broadcast *beacon* frames, which the code
  * counts.
  */
+import { mappedBytes } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type {
   ConnectionCounts,
@@ -23,7 +24,7 @@ import {
   updateMap,
 } from '../bpf/syscall.ts';
 import { Errno, unless } from '../libc.ts';
-import { type EbpfHandovers, keyOf, u64 } from './handover.ts';
+import { type EbpfHandovers, u64 } from './handover.ts';
 
 const SLOTS = 2_048;
 const MAX_NODES = 128;
@@ -80,11 +81,11 @@ export class EbpfSpreads implements SpreadTable {
   setPlan(address: string, { epoch, hasAffinity, macs, slots }: SpreadPlan): void {
     const nodes = Buffer.concat(macs.map(macKey), 8 * MAX_NODES);
     const value = [u64(epoch % EPOCHS), u64(Number(hasAffinity)), nodes, slots];
-    updateMap(this.maps.spreads, keyOf(address), Buffer.concat(value, SPREADS.valueBytes));
+    updateMap(this.maps.spreads, mappedBytes(address), Buffer.concat(value, SPREADS.valueBytes));
   }
 
   untrack(address: string): void {
-    unless([Errno.ENOENT], () => deleteFromMap(this.maps.spreads, keyOf(address)));
+    unless([Errno.ENOENT], () => deleteFromMap(this.maps.spreads, mappedBytes(address)));
     this.#handovers.untrack(address, true);
   }
 

@@ -1,6 +1,5 @@
 /** Encodes socket addresses for system calls. */
-import { defined } from '../../base/assert.ts';
-import { parseIp } from '../../base/ip.ts';
+import { ipBytes } from '../../base/ip.ts';
 import type { Fd, SocketAddress } from '../../lb/tcp/sockets.ts';
 import { check, getSocketName } from '../libc.ts';
 
@@ -10,7 +9,7 @@ export const AF_INET6 = 10;
 
 /** struct sockaddr_in (16 bytes) or sockaddr_in6 (28 bytes): family, port, (flow,) address. */
 export function socketAddress(address: string, port: number): SocketAddress {
-  const ip = defined(parseIp(address), `address ${address}`);
+  const ip = ipBytes(address);
   const isSix = ip.length === 16;
   const bytes = new Uint8Array(isSix ? 28 : 16);
   const view = new DataView(bytes.buffer);

@@ -3,9 +3,8 @@
  * 8). Holdfast never listens, so connections cannot collide.
  */
 
-import { defined } from '../../base/assert.ts';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
-import { type IpFamily, parseIp, splitZone } from '../../base/ip.ts';
+import { type IpFamily, ipBytes, splitZone } from '../../base/ip.ts';
 import type { Connection, NextHops } from '../../linux/sockets/bgp-connection.ts';
 import {
   describeNotification,
@@ -302,7 +301,7 @@ export class Session {
  * with FNV-1a, which is valid because RFC 6286 allows any ID except 0.
  */
 function routerIdOf(address: string): number {
-  const bytes = Buffer.from(defined(parseIp(address), `address ${address}`));
+  const bytes = Buffer.from(ipBytes(address));
   if (bytes.length === 4) return bytes.readUInt32BE(0);
   const hash = bytes.reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5);
   // Some routers still require the ID to look like a unicast IPv4 address, so the hash is mapped

@@ -1,7 +1,7 @@
 /** Encodes UPDATE messages, each with as many routes as fit. Pure. */
 import { assert, defined } from '../../base/assert.ts';
 import { parseCommunity } from '../../base/community.ts';
-import { type IpFamily, parseIp } from '../../base/ip.ts';
+import { type IpFamily, ipBytes } from '../../base/ip.ts';
 import {
   AS_TRANS,
   afiOf,
@@ -156,8 +156,4 @@ function pack(addresses: readonly string[], wrap: (nlri: Buffer) => Buffer): Buf
   }
   if (used > 0) messages.push(wrap(nlri.subarray(0, used)));
   return messages;
-}
-
-function ipBytes(address: string): Uint8Array {
-  return defined(parseIp(address), `address ${address}`);
 }

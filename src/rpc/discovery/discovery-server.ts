@@ -2,12 +2,14 @@
  * Serves the list of API servers to hosts that are not members, from this member's own state.
  * Invalid tokens are rate-limited per address.
  */
+
 import type { TLSSocket } from 'node:tls';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
+import { plainAddress } from '../../base/ip.ts';
 import type { ApiServers } from '../../cluster/api-servers.ts';
 import type { Refusals } from '../refusals.ts';
-import { AddressBuckets, plainAddress } from '../tls/handshake-gate.ts';
+import { AddressBuckets } from '../tls/handshake-gate.ts';
 import { type Answer, MAX_QUESTION_BYTES, parseQuestion, type Question } from './protocol.ts';
 import { Watchers } from './watchers.ts';
 

@@ -3,6 +3,7 @@
  * selected by ALPN. If the client requests a watch and the member agrees, another line follows
  * whenever the list changes.
  */
+import { parseJson } from '../../base/json.ts';
 import type { ApiServer, ApiServers, ServedPort } from '../../cluster/api-servers.ts';
 
 /** The ALPN protocol name. */
@@ -37,11 +38,7 @@ type Fields = Readonly<Record<string, unknown>>;
 
 /** Parses one line of JSON; null if it is invalid. */
 export function parseLine(text: string): Fields | null {
-  try {
-    return fieldsOf(JSON.parse(text));
-  } catch {
-    return null;
-  }
+  return fieldsOf(parseJson(text));
 }
 
 /** Parses a request; null if it is invalid. */

@@ -4,6 +4,7 @@
  * with invalid tokens are rate-limited per address, so that a host that guesses tokens cannot lock
  * out other hosts.
  */
+
 import type { TLSSocket } from 'node:tls';
 import {
   type ConnectionInjector,
@@ -15,12 +16,13 @@ import {
 import { JoinReply, JoinRequest, JoinService } from '../../../proto/gen/join.ts';
 import type { Clock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { plainAddress } from '../../base/ip.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { MAX_JOIN_BYTES } from '../limits.ts';
 import { toStatus } from '../operating-errors.ts';
 import { sameBytes } from '../raft/service.ts';
 import type { Refusals } from '../refusals.ts';
-import { AddressBuckets, plainAddress } from '../tls/handshake-gate.ts';
+import { AddressBuckets } from '../tls/handshake-gate.ts';
 import { fromJoinRequest, toJoinReply } from './codec.ts';
 
 /** How many joining hosts may be connected at once. */

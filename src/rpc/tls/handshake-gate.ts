@@ -6,7 +6,9 @@
  * larger one per member address, which non-members cannot drain. Clients that share a member's
  * address share its bucket. Established connections are never affected.
  */
+
 import type { Millis } from '../../base/clock.ts';
+import { plainAddress } from '../../base/ip.ts';
 
 export interface Rate {
   readonly burst: number;
@@ -91,11 +93,6 @@ export class HandshakeGate {
       open = false;
     };
   }
-}
-
-/** Strips the IPv4-mapped prefix: a dual-stack socket shows IPv4 as `::ffff:10.0.0.1`. */
-export function plainAddress(address: string): string {
-  return address.startsWith('::ffff:') ? address.slice('::ffff:'.length) : address;
 }
 
 /** One token bucket per address, for a bounded number of addresses. */

@@ -3,6 +3,7 @@
  * Versions of kube-proxy differ in how they capitalize the keys, and in which section they put two
  * of the settings. Pure.
  */
+import { parseJson } from '../../base/json.ts';
 import { canonicalSubnet, commonSubnet } from '../../base/subnet.ts';
 
 const DEFAULT_MASQUERADE_BIT = 14;
@@ -29,12 +30,7 @@ export interface ProxySettings {
 
 /** Null unless the text is a configuration of kube-proxy. */
 export function parseProxySettings(text: string, primaryAddress: string): ProxySettings | null {
-  let document: unknown;
-  try {
-    document = JSON.parse(text.toLowerCase());
-  } catch {
-    return null;
-  }
+  const document = parseJson(text.toLowerCase());
   const get = (...path: string[]): unknown =>
     ['kubeproxy.config.k8s.io', ...path].reduce((value, key) => Object(value)[key], document);
   const mode = get('mode');

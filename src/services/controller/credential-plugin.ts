@@ -3,10 +3,12 @@
  * print a login code and wait, or ask for a password. The client library could run the plugin too,
  * but it gives the plugin no terminal, so the command would hang without a word.
  */
+
 import type { RequestOptions } from 'node:https';
 import { isAbsolute, resolve } from 'node:path';
 import { systemClock } from '../../base/clock.ts';
 import { describeError, OperatingError } from '../../base/errors.ts';
+import { parseJson } from '../../base/json.ts';
 import { readAttached } from '../../linux/process/attached-command.ts';
 import type { Target } from './client.ts';
 
@@ -123,12 +125,8 @@ class CredentialPlugin {
 
 /** Hides the error of `JSON.parse`, because that quotes its input, which can contain a token. */
 function credentialsIn(output: string): Credentials | null {
-  try {
-    const { status } = JSON.parse(output) as { status?: Credentials };
-    return status?.token || status?.clientCertificateData ? status : null;
-  } catch {
-    return null;
-  }
+  const { status } = (parseJson(output) ?? {}) as { status?: Credentials };
+  return status?.token || status?.clientCertificateData ? status : null;
 }
 
 /** Credentials without a time of expiry last for the whole command. */

@@ -1,5 +1,7 @@
 /** Reads the arguments that a server of k3s or RKE2 lists on its Node. Pure. */
+
 import type { V1Node } from '@kubernetes/client-node';
+import { parseJson } from '../../base/json.ts';
 
 /**
  * Whether the Node runs ServiceLB, the built-in load balancer of k3s and RKE2. Undefined for a Node
@@ -22,10 +24,6 @@ export function runsServiceLb({ metadata }: V1Node): boolean | undefined {
 }
 
 function wordsOf(json = '[]'): string[] {
-  try {
-    const words: unknown = JSON.parse(json);
-    return Array.isArray(words) ? words.map(String) : [];
-  } catch {
-    return [];
-  }
+  const words = parseJson(json);
+  return Array.isArray(words) ? words.map(String) : [];
 }
