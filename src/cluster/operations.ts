@@ -93,10 +93,7 @@ export interface AdmitResult {
    * True if a host with this name and key had been admitted before, so that no member was added.
    */
   readonly already: boolean;
-  /**
-   * Whether the cluster has never had a healthy API server, as far as the leader knows. Absent if
-   * the leader runs an older version.
-   */
+  /** Whether the cluster has never had a healthy API server, as far as the leader knows. */
   readonly awaitsFirstServer?: boolean;
   /** The state format that every member supports. */
   readonly formatVersion: number;

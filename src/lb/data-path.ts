@@ -91,7 +91,7 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
 }
 
 /**
- * Resolves `dataPath: relay`. If the members cannot relay yet, as during an upgrade or with a new
+ * Resolves `dataPath: relay`. If the members cannot relay yet, as with a new
  * backend, it falls back to the path that `auto` would choose without the relay.
  */
 function relayed(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {

@@ -32,12 +32,11 @@ export async function gatherDeadNodes(
   if (status === null) return document.services ? { unknown: 'the leader does not answer' } : null;
   if (!status.connected) return null;
   const {
-    kubelets,
+    kubelets = [],
     controller,
     avoidsDeadNodes: avoids = false,
     marksDeadPods: marks = false,
   } = status;
-  if (kubelets === undefined) return { unknown: 'the leader runs an older version' };
   if (avoids && controller.server === null)
     return { unknown: 'the controller has not read the Nodes' };
   const watched = avoids ? kubelets : [];

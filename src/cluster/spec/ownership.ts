@@ -14,10 +14,7 @@ export interface Resources {
   readonly peers: readonly BgpPeerSpec[];
 }
 
-/**
- * The command that replaces all pools and peers that Kubernetes owns. Added in version 8 of the
- * state format.
- */
+/** The command that replaces all pools and peers that Kubernetes owns. */
 export interface SetResources extends Resources {
   readonly type: 'set-resources';
 }

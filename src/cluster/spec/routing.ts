@@ -74,7 +74,7 @@ export interface BgpPeerSpec {
   readonly bfd?: BfdSpec;
   /**
    * Asks for graceful restart. It is used only if the peer may keep all its routes while the agent
-   * is down (graceful-restart.ts). Added in version 12 of the state format.
+   * is down (graceful-restart.ts).
    */
   readonly gracefulRestart?: true;
   /** The address families to announce. Absent for both. */

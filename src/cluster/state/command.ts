@@ -74,8 +74,7 @@ export interface AddMember {
   /**
    * A host gets a new member ID each time that it joins. This is the ID that it had the first time.
    * If it is set, the joiner also inherits what is known about the host's Node, endpoints and links
-   * (succession.ts). It is set only together with `isSameHost`. Added in version 11 of the state
-   * format.
+   * (succession.ts). It is set only together with `isSameHost`.
    */
   readonly hostId?: NodeId;
 }

@@ -1,7 +1,6 @@
 /**
  * Problems that only the leader's controller can see, because it watches Kubernetes. They are
- * replicated so that `status` can show them on every member. Added in version 9 of the state
- * format.
+ * replicated so that `status` can show them on every member.
  */
 
 export interface ControllerFinding {
@@ -26,10 +25,7 @@ export interface DeadEndpoints {
   readonly count: number;
   /** The first few of those VIPs. */
   readonly addresses: readonly string[];
-  /**
-   * Whether new connections are steered away from the Node's pods. Added in version 11 of the state
-   * format.
-   */
+  /** Whether new connections are steered away from the Node's pods. */
   readonly avoidance?: {
     /** Why some nodes still send new connections to those pods; empty if none does. */
     readonly problem: string;
@@ -88,25 +84,16 @@ export interface ControllerFindings {
    * are control-plane VIPs. Pools without such addresses are not listed.
    */
   readonly reserved: readonly { readonly pool: string; readonly count: number }[];
-  /**
-   * The unreachable Nodes that still have ready endpoints. Absent if there are none. Added in
-   * version 10 of the state format.
-   */
+  /** The unreachable Nodes that still have ready endpoints. Absent if there are none. */
   readonly deadEndpoints?: readonly DeadEndpoints[];
-  /**
-   * Set if Kubernetes has Nodes, but no Holdfast member runs on any of them. Added in version 10 of
-   * the state format.
-   */
+  /** Set if Kubernetes has Nodes, but no Holdfast member runs on any of them. */
   readonly noMemberIsNode?: true;
-  /**
-   * The Services that share a control-plane VIP. Absent if there are none. Added in version 10 of
-   * the state format.
-   */
+  /** The Services that share a control-plane VIP. Absent if there are none. */
   readonly vipServices?: VipServices;
   /**
    * Set if kube-proxy was seen in IPVS mode. The value is the `id` that the connection to
    * Kubernetes had at that time. Each `holdfast kubernetes connect` changes that ID, so the finding
-   * does not carry over to a new connection. Added in version 11 of the state format.
+   * does not carry over to a new connection.
    */
   readonly ipvsSeenBy?: string;
 }

@@ -1,7 +1,4 @@
-/**
- * The addresses that Services had, so that they can get them back. Added in version 9 of the state
- * format.
- */
+/** The addresses that Services had, so that they can get them back. */
 
 export const MAX_FORMER_ADDRESSES = 4_096;
 /** How long a deleted Service's address is reserved for its namespace. */

@@ -19,12 +19,9 @@ export interface KubernetesSettings {
   readonly isDefault: boolean;
   /** Adds discovered API servers as backends. */
   readonly addsBackends: boolean;
-  /** Marks the pods on dead nodes as not ready. Added in version 8 of the state format. */
+  /** Marks the pods on dead nodes as not ready. */
   readonly marksDeadPods?: boolean | undefined;
-  /**
-   * Lets new connections go to the endpoints of dead nodes. Added in version 11 of the state
-   * format.
-   */
+  /** Lets new connections go to the endpoints of dead nodes. */
   readonly ignoresDeadNodes?: boolean | undefined;
   /**
    * The image of the pods that make `kubectl drain` wait while the cluster needs the Node's voter.
@@ -49,8 +46,7 @@ export interface Discovery {
   readonly nonMemberNodes: readonly string[];
   /**
    * BGP peers can choose their hosts by Node labels, in `nodeSelectors`. This list has one entry
-   * for each such selector, with the members whose Node it matches. Added in version 10 of the
-   * state format.
+   * for each such selector, with the members whose Node it matches.
    */
   readonly peerHosts?: readonly SelectedHosts[];
 }

@@ -21,10 +21,7 @@ export interface DhcpRequest {
   readonly address: string;
   /** If true, only `address` is acceptable, and not another one that the server offers. */
   readonly isFixed: boolean;
-  /**
-   * Sent to the DHCP server as option 12, so that the server can enter the name in its DNS. Added
-   * in version 10 of the state format.
-   */
+  /** Sent to the DHCP server as option 12, so that the server can enter the name in its DNS. */
   readonly hostname?: string;
 }
 

@@ -1,6 +1,6 @@
 /**
  * The replicated results of the link self-test: whether one member can forward a client's
- * connection to another. See docs/design/probes.md. Added in version 10 of the state format.
+ * connection to another. See docs/design/probes.md.
  */
 import type { NodeId } from '../../raft/types.ts';
 

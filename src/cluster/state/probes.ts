@@ -1,6 +1,6 @@
 /**
  * The replicated findings of the Service probe (services/probe), which tests as a client whether
- * each member serves the Service VIPs. Added in version 9 of the state format.
+ * each member serves the Service VIPs.
  */
 import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';

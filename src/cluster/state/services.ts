@@ -66,17 +66,17 @@ export interface Egress {
   readonly networks: readonly string[];
   /**
    * The pods that are the Service's only one on their node. Such a pod can keep a port of the
-   * Service as its source port. Added in version 11 of the state format.
+   * Service as its source port.
    */
   readonly singlePods?: readonly string[];
   /**
    * Set while none of the pods is ready: the members whose node runs one of them, and that may
-   * therefore hold the VIP. Added in version 11 of the state format.
+   * therefore hold the VIP.
    */
   readonly members?: readonly NodeId[];
   /**
    * The same Service's VIP in the other IP family. The member that holds that VIP must hold this
-   * one too. Added in version 11 of the state format.
+   * one too.
    */
   readonly follows?: string;
 }
@@ -89,15 +89,9 @@ export interface Allocation {
   readonly sharingKey: string;
   /** With `externalTrafficPolicy: Local`, the members that have a ready endpoint; else null. */
   readonly localMembers: readonly NodeId[] | null;
-  /**
-   * Identifies the pod selector of `Local` Services that share the address. Added in version 10 of
-   * the state format.
-   */
+  /** Identifies the pod selector of `Local` Services that share the address. */
   readonly selectorHash?: number;
-  /**
-   * Set if the VIP is announced on only one of the pool's `interfaces`, namely this one. Added in
-   * version 10 of the state format.
-   */
+  /** Set if the VIP is announced on only one of the pool's `interfaces`, namely this one. */
   readonly interface?: string;
   /**
    * The Service's `healthCheckNodePort`, at which the service proxy of each of `localMembers`
@@ -117,7 +111,7 @@ export interface Allocation {
   readonly isMovable?: true;
   /** Set if the holder spreads the connections over the nodes. */
   readonly spread?: Spread;
-  /** Set if pods connect out from the VIP. Added in version 10 of the state format. */
+  /** Set if pods connect out from the VIP. */
   readonly egress?: Egress;
   /**
    * The keys of the Services that share the address, in the order in which they got it. A deleted
@@ -177,10 +171,7 @@ export interface ImpairedMember {
    * announcing the ECMP VIPs.
    */
   readonly isAvoided: boolean;
-  /**
-   * Its service proxy failed so recently that it may only be restarting. Added in version 10 of the
-   * state format.
-   */
+  /** Its service proxy failed so recently that it may only be restarting. */
   readonly isRecent?: true;
 }
 
@@ -200,17 +191,11 @@ export interface Forwarding {
    * owner in our cluster does not answer for them meanwhile. Absent if there are none.
    */
   readonly standingBy?: readonly string[];
-  /** Absent rather than empty. Added in version 11 of the state format. */
+  /** Absent rather than empty. */
   readonly egressFaults?: EgressFaults;
-  /**
-   * Members whose agent is down, but whose host may still serve VIPs. Absent rather than empty.
-   * Added in version 11 of the state format.
-   */
+  /** Members whose agent is down, but whose host may still serve VIPs. Absent rather than empty. */
   readonly unattendedIds?: readonly NodeId[];
-  /**
-   * VIPs that no BGP session announces. Absent rather than empty. Added in version 12 of the state
-   * format.
-   */
+  /** VIPs that no BGP session announces. Absent rather than empty. */
   readonly unrouted?: readonly string[];
 }
 

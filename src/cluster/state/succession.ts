@@ -15,10 +15,7 @@ export function hostIdOf({ id, hostId }: Pick<Member, 'id' | 'hostId'>): NodeId 
   return hostId ?? id;
 }
 
-/**
- * Replaces an ID in the facts about Nodes, endpoints and links. Added in version 11 of the state
- * format.
- */
+/** Replaces an ID in the facts about Nodes, endpoints and links. */
 export function withHostFacts(state: ClusterState, from: NodeId, to: NodeId): ClusterState {
   const renamed = (id: NodeId): NodeId => (id === from ? to : id);
   const ids = (all: readonly NodeId[]): NodeId[] => all.map(renamed).sort();

@@ -1,7 +1,7 @@
 /**
  * Services that share a control-plane VIP. They are not recorded among the allocations of Service
  * VIPs, because the leader would then assign the address to a member and issue a grant for it. Only
- * the lease may decide who holds this address. Added in version 10 of the state format.
+ * the lease may decide who holds this address.
  */
 import type { Spec } from '../spec/spec.ts';
 import { findVip } from '../spec/vip-index.ts';

@@ -57,8 +57,8 @@ export function deadNodeRisk(
     return { node, cause: own?.message ?? cause, ...(own?.remedy && { remedy: own.remedy }) };
   }
   if (marksDeadPods) return { node, cause };
-  // The remedy depends on whether the Helm chart was used. A controller before 0.7.0 does not
-  // report that, so fall back to whether this agent runs in a pod of the chart.
+  // The remedy depends on whether the Helm chart was used. If the controller has not reported
+  // that, fall back to whether this agent runs in a pod of the chart.
   const isChart = avoidance?.isChart ?? isChartPod ?? false;
   return { node, cause, remedy: marksRemedy(node, false, isChart) };
 }
