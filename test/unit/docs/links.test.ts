@@ -59,9 +59,7 @@ test('every page is within two clicks of the README', () => {
     return pages.filter((other) => other === page || paths.includes(other));
   };
   const reached = new Set(linkedFrom('README.md').flatMap(linkedFrom));
-  // Such a page exists only because a release prints its path (cited.test.ts).
-  const hasMoved = (page: string): boolean => /^This page has moved/m.test(read(page));
-  const orphans = pages.filter((page) => !reached.has(page) && !hasMoved(page));
+  const orphans = pages.filter((page) => !reached.has(page));
   assert.deepEqual(orphans, []);
 });
 
