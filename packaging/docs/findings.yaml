@@ -133,7 +133,7 @@ health-check-broken: >-
 connections-denied: >-
   No. Clients may be served, but the agent cannot tell a broken backend from a healthy one, and the data path `proxy` cannot connect at all.
 health-check-unauthorized: >-
-  Yes. Clients are served. But the check cannot tell when an API server has lost its etcd, so that server would keep its clients.
+  Yes, if kubectl works. The check cannot tell when an API server has lost its etcd, so that server would keep its clients.
 api-certificate-expiring: >-
   Yes, until the date in the message. After that date, clients reject this API server.
 api-certificate-name: >-
