@@ -80,6 +80,20 @@ export async function untilPasses(check: () => unknown): Promise<void> {
   await until(passes, { what: String(check), everyMs: 250 });
 }
 
+/** Repeats `check` for as long as `work` takes. Unlike in a wait, its first error is final. */
+export async function throughout(work: Promise<unknown>, check: () => unknown): Promise<void> {
+  let isDone = false;
+  const ended = Promise.allSettled([work]).then(() => {
+    isDone = true;
+  });
+  try {
+    while (!isDone) await Promise.all([check(), lasting(50)]);
+  } finally {
+    await ended;
+  }
+  await work;
+}
+
 function described(seen: unknown): string {
   if (seen === undefined) return '';
   return `last seen: ${typeof seen === 'string' ? seen : JSON.stringify(seen)}`;

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
-import { patienceMs, until } from '../harness/clock.ts';
+import { patienceMs, throughout } from '../harness/clock.ts';
 import { addClosedConnections } from '../harness/closed-connections.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
@@ -50,13 +50,8 @@ class Clients {
   }
 
   /** Keeps `some` connections busy for as long as `work` takes. */
-  async speakDuring(when: string, some: readonly Held[], work: Promise<unknown>): Promise<void> {
-    let isDone = false;
-    const done = work.finally(() => {
-      isDone = true;
-    });
-    const speak = (): Promise<boolean> => this.assertAlive(when, some).then(() => isDone);
-    await Promise.all([done, until(speak, { everyMs: 50, what: `the end of ${when}` })]);
+  speakDuring(when: string, some: readonly Held[], work: Promise<unknown>): Promise<void> {
+    return throughout(work, () => this.assertAlive(when, some));
   }
 }
 

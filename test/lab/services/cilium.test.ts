@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { GATEWAY_PORT, POD_SERVICE_PORT, startCilium } from '../harness/cilium.ts';
-import { until } from '../harness/clock.ts';
+import { throughout, until } from '../harness/clock.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { addNode } from '../harness/kube-node.ts';
@@ -155,17 +155,12 @@ test("spread connections survive a kill of the holder's agent, and its cleanup",
     { everyMs: 500, what: 'connections to several nodes' },
   );
   const holder = await holderOf(services.spread.vips[0]);
-  let isBack = false;
   const restart = async (): Promise<void> => {
     await holder.killAgent();
     await holder.must(['cleanup']);
     await holder.startAgent();
     await untilSpreading(holder);
   };
-  const restarted = restart().finally(() => {
-    isBack = true;
-  });
-  const isOver = (): Promise<boolean> => clients.assertAlive('in the restart').then(() => isBack);
-  await until(isOver, { everyMs: 50, what: 'the next agent' }).finally(() => restarted);
+  await throughout(restart(), () => clients.assertAlive('in the restart'));
   await clients.assertAlive('after the restart');
 });
