@@ -135,6 +135,7 @@ export const core: Suite = {
   files: [
     'conformance/double-fence',
     'conformance/fence-packets',
+    'conformance/handover',
     'conformance/nft-versions',
     'conformance/relay-packets',
     'conformance/responder',

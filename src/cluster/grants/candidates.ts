@@ -30,7 +30,7 @@ export const Rank = { forwards: 0, doubtful: 1, drops: 2 } as const;
 /**
  * Whether the VIP can leave this holder without interrupting any traffic. The settings of the VIP's
  * pool and Services must allow such a move (`isMovable`). The holder's service proxy must also keep
- * its connections in conntrack, the kernel's connection table, where a handover can find them.
+ * its connections in a table that the agent can read, so that a handover can find them.
  */
 export function isSeamless({ isMovable }: Allocation, holder: Host | undefined): boolean {
   return isMovable === true && holder?.usesConntrack === true;

@@ -41,8 +41,8 @@ export function handoverTimes(
   const hung = state.members
     .filter(({ id }) => hasFailed(id) && lacksReadyNode(state, id))
     .flatMap(({ id }) => [...formerOwners.keys()].map((address) => ({ address, id })));
-  // A member finds its connections in conntrack. If its service proxy keeps them elsewhere, as
-  // Cilium does, its report that there are none means nothing.
+  // If a member cannot list the connections of its service proxy, its report that there are none
+  // means nothing.
   const unused = reported(({ vips, usesConntrack }) => (usesConntrack ? vips?.unused : []));
   const ended = [...hung, ...unused].filter(({ address, id }) =>
     recentOwners(state.services, address, nowWallMs).includes(id),

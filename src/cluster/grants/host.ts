@@ -47,9 +47,9 @@ export interface Host extends Marks {
    */
   readonly unserved: ReadonlySet<string>;
   /**
-   * Whether the service proxy keeps its connections in conntrack, as kube-proxy does and Cilium
-   * does not. The agent can list only such connections. Without that list, a move of the VIP may
-   * reset some of them. Undefined if the member does not recognize its proxy.
+   * Whether the service proxy keeps its connections in a conntrack table that the agent can read:
+   * netfilter's, or Cilium's own. Without a list of those connections, a move of the VIP may reset
+   * some of them. Undefined if the member does not recognize its proxy.
    */
   readonly usesConntrack?: boolean | undefined;
   /**

@@ -172,9 +172,9 @@ function sparingFormers(round: Round, best: NodeId | null, vip: Allocation): Nod
 
 /**
  * Whether the member would break its old connections if a VIP returned to it. A holder forwards
- * every connection that it does not know to the previous owner. With a service proxy such as
- * Cilium, the agent cannot list the member's own old connections, so those would be forwarded too,
- * and be reset.
+ * every connection that it does not know to the previous owner. If the agent cannot read Cilium's
+ * table, it does not know the member's own old connections, so those would be forwarded too, and be
+ * reset.
  */
 function losesConnections({ hosts }: Round, id: NodeId): boolean {
   return hosts.get(id)?.usesConntrack === false;
@@ -232,7 +232,7 @@ export function placementReason(
   const why =
     hosts.get(owner)?.usesConntrack === true
       ? ''
-      : ": the holder's service proxy is not known to use conntrack, so a move might reset " +
+      : ": the holder may be unable to list its proxy's connections, so a move might reset " +
         'connections, and only `holdfast service rebalance` or `member drain` makes one';
   return `it has not been moved to ${nameOf(next)}, which ${advantage}${why}`;
 }

@@ -3,8 +3,7 @@
  *
  * After a VIP has moved from n1 to n2, n2 forwards the packets of n1's old connections to n1. This
  * *handover* ends after an hour, unless n1 asks the leader to renew it. So from half an hour on, n1
- * checks every 5 min whether conntrack still has a connection to the VIP, and reports the VIP if
- * so.
+ * checks every 5 min whether it still has a connection to the VIP, and reports the VIP if so.
  *
  * The kernel records the connections of each handover in a table of limited size. The same check
  * frees the entries of connections that have ended without a FIN or a reset.

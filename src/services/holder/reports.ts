@@ -60,8 +60,8 @@ export class VipReports {
     const standingBy = facts.standingBy.slice(0, MAX_REFUSALS);
     const connected = this.#connections.poll(state, responder.handovers).slice(0, RENEWALS_AT_ONCE);
     // This host reports a handover as unused if conntrack has no connection to the VIP. With Cilium
-    // it reports none. Cilium keeps its connections outside conntrack, and may do so even where
-    // kube-proxy runs too, so an empty conntrack table proves nothing.
+    // it reports none. Cilium's table does not tell a half-closed connection from a closed one, and
+    // a client that has only finished sending still needs the handover.
     const hasCilium = links.some(({ name }) => name === ciliumInterface);
     const unused = hasCilium
       ? []

@@ -186,7 +186,7 @@ test('the spec cannot take an address that a member may still hold for a Service
   assert.equal(result.ok ? null : result.code, 'address-in-use');
 });
 
-test('with Cilium, a VIP returns to a former owner only if no other member is as good', () => {
+test('a VIP returns to a former owner that cannot list Cilium only if no other is as good', () => {
   const cilium: Host = { ...steady, usesConntrack: false };
   const leaving: Host = { ...cilium, refuses: new Set([allVips]) };
   const [address = ''] = allocated(1).allocations.keys();
