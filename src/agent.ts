@@ -27,6 +27,7 @@ import { recorded } from './events/agent/recorded-log.ts';
 import { recordProgramIds } from './linux/bpf/program-ids.ts';
 import { paceTcxChanges } from './linux/bpf/tcx-pacing.ts';
 import { sweepBeforeAgent } from './linux/cleanup.ts';
+import { disableForwarding } from './linux/host/forwarding-sysctls.ts';
 import { rememberSettingsIn } from './linux/host/sysctls.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { rawNow } from './linux/process/clock.ts';
@@ -199,9 +200,8 @@ class Agent {
     const { notifier } = c.deps;
     // `member`, which runs the Raft node, starts before the other components, for two reasons.
     // First, its listeners are then called first, so the VIP is claimed or released before other
-    // components react to a change. Second, the node's state is outdated until the node has
-    // started. A component that applied that state would undo the kernel rules that the previous
-    // agent has left.
+    // components react to a change. Second, it gives the load balancer its frontends. Without them,
+    // the load balancer would undo the kernel rules that the previous agent has left.
     c.member.start();
     c.standby.start();
     c.node.onView((view) => c.addresses.viewChanged(view));
@@ -309,6 +309,7 @@ class Agent {
     // The fence is removed late, because removing it is slow. Until then it only blocks VIPs that
     // this host has already released, which does no harm.
     await attempt(log, 'fence', () => c.vips.stop());
+    await attempt(log, 'forwarding', disableForwarding);
     await attempt(log, 'standby', () => c.standby.stop());
     await attempt(log, 'http', () => c.http.stop());
     await attempt(log, 'hooks', () => c.hooks?.stop());

@@ -6,7 +6,7 @@ import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { Forwarder } from '../../src/lb/ports.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
-import { enterNamespace } from '../../test/conformance/netns.ts';
+import { enterNamespace, forwardPackets } from '../../test/conformance/netns.ts';
 import { assertInside } from '../../test/vm/inside.ts';
 import { Ledger } from '../ledger.ts';
 import type { Measurement } from './comparison.ts';
@@ -31,6 +31,7 @@ function kernelPath(create: () => Forwarder): Contender {
       const frontend = { name: 'service', address: lab.vip, port: SERVICE_PORT } as const;
       const plan = { ...frontend, protocol: 'tcp', scheduler: 'round-robin', backends } as const;
       const leave = enterNamespace(balancer.namespace);
+      forwardPackets();
       await forwarder.set([plan]).finally(leave);
       await listening(lab.client, lab.vip, SERVICE_PORT);
       return { address: lab.vip, pids: () => [] };

@@ -10,6 +10,7 @@ import { removeAvoidance } from './avoidance/host.ts';
 import { loadProgramIds } from './bpf/program-ids.ts';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
 import { removeGateways } from './gateway/gateway.ts';
+import { sweepForwarding } from './host/forwarding-sysctls.ts';
 import { abortStranded } from './host/local-clients.ts';
 import { sysctlsInUse } from './host/shared-sysctls.ts';
 import { restoreSettings } from './host/sysctls.ts';
@@ -66,6 +67,7 @@ export function sweep(options: SweepOptions = {}): string[] {
     // of the fence, so it stays if the fences do.
     ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
     ...removeForwarding(),
+    ...sweepForwarding(),
     ...removeAvoidance(),
     ...removeVirtualServers(),
   ];
@@ -73,7 +75,7 @@ export function sweep(options: SweepOptions = {}): string[] {
 
 export interface Swept {
   readonly removed: readonly string[];
-  /** The host settings that were restored, such as `net.ipv4.ip_forward=0`. */
+  /** The host settings that were restored, such as `net.ipv4.conf.all.arp_announce=0`. */
   readonly restored?: readonly string[];
   /** The host settings that could not be restored. */
   readonly failed?: readonly string[];
@@ -115,6 +117,7 @@ export function sweepAfterAgent(dataDir: string): Swept {
 export function sweepBeforeAgent(): void {
   removeAvoidance();
   removeForwarding([SELF_TEST_TABLE]);
+  sweepForwarding();
   if (nftFault() === null) return;
   removeTables(['inet']);
   removeForwarding();

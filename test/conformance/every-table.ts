@@ -1,5 +1,4 @@
 /** Writes every kind of table that Holdfast has, with all of its optional sets and rules. */
-import { silentLogger } from '../../src/base/log.ts';
 import { atOnce } from '../../src/base/slices.ts';
 import type { Rules } from '../../src/cluster/avoidance.ts';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
@@ -13,6 +12,7 @@ import { WeakHostRule } from '../../src/linux/nftables/arp-rule.ts';
 import { catchVips } from '../../src/linux/nftables/caught-vips.ts';
 import type { Layout } from '../../src/linux/nftables/fence-layout.ts';
 import { FenceTables } from '../../src/linux/nftables/fence-tables.ts';
+import { forwardFilterScript } from '../../src/linux/nftables/forward-filter.ts';
 import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { forwardTable } from '../../src/linux/nftables/forwarding-rules.ts';
 import { nft } from '../../src/linux/nftables/nft.ts';
@@ -93,11 +93,11 @@ export async function* writeEveryTable(hasOwnedTables: boolean): AsyncGenerator<
   }
   new WeakHostRule().set(layoutOf(2).places);
   for (const table of [forwardTable, relayTable]) {
-    const forwarder = new NftForwarder(slotsOf, silentLogger, table);
+    const forwarder = new NftForwarder(slotsOf, table);
     await forwarder.set(plansOf().map(hosted));
     await forwarder.set(plansOf(1).slice(1).map(hosted));
     yield `a change of ${table.name}`;
-    await new NftForwarder(slotsOf, silentLogger, table).set(plansOf(2).map(hosted));
+    await new NftForwarder(slotsOf, table).set(plansOf(2).map(hosted));
     yield table.name;
   }
   await writeBalancing();
@@ -114,6 +114,13 @@ async function writeBalancing(): Promise<void> {
     plans.map((plan) => ({ ...plan, allowedSources: plan.backends.map((it) => it.address) })),
   );
   await nft(selfTestRules(plans.flatMap(({ backends }) => backends)));
+  const filter = forwardFilterScript({
+    destinations: families.flatMap((family) => pair(family, 1)),
+    ipv4On: links,
+    ipv6Except: links,
+    bridges: [{ name: links[0], mac: '02:00:00:00:00:01' }],
+  });
+  await nft(filter?.text ?? '');
   await catchVips([{ port: 6443, vips: families.map((family) => ip(family, 1)) }]);
   const marked = plans.map((plan, at) => ({ plan, mark: at || null, targets: plan.backends }));
   for (const before of ['missing', 'unknown'] as const) {

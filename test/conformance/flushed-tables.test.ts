@@ -92,7 +92,7 @@ function holderWith(t: TestContext, fence: HostFence): Holder {
 }
 
 function forwarding(table: ForwardTable): Tick {
-  const forwarder = new NftForwarder(slotsOf, silentLogger, table);
+  const forwarder = new NftForwarder(slotsOf, table);
   return () => forwarder.set(plansOf().map(hosted));
 }
 

@@ -10,7 +10,14 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { ForwardBackend, Forwarder } from '../../src/lb/ports.ts';
 import type { Answer, ForwarderWorld, OpenConnection, Place } from './forwarder-suite.ts';
-import { addNamespace, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
+import {
+  addNamespace,
+  enterFreshNamespace,
+  forwardPackets,
+  inNamespace,
+  macOf,
+  run,
+} from './netns.ts';
 
 const PORT = 6443;
 const HOSTS = ['client', 'member', 'b1', 'b2', 'b3'] as const;
@@ -179,7 +186,7 @@ function buildBehind(
   }
   inNamespace(host, () => {
     run(`ip link set ${link} up`);
-    run('sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1');
+    forwardPackets();
   });
   inNamespace(name, () => run('ip link set eth0 up'));
   for (const family of FAMILIES) {

@@ -1,6 +1,6 @@
 /**
- * Sysctls on the real kernel: our changes and their side effects are restored, and later changes by
- * other programs are kept. Needs root.
+ * Sysctls on the real kernel: our changes are restored, and later changes by other programs are
+ * kept. Needs root.
  */
 
 import assert from 'node:assert/strict';
@@ -27,6 +27,7 @@ const file = join(folder, 'settings.json');
 rememberSettingsIn(file);
 
 const announce = 'net/ipv4/conf/all/arp_announce';
+const vips = ['10.1.0.1', 'fd01::1'];
 const forward = 'net/ipv4/ip_forward';
 /** A hardened host, one of whose links forwards all the same. */
 const before: Readonly<Record<string, string>> = {
@@ -49,17 +50,16 @@ beforeEach(() => {
   for (const [name, value] of Object.entries(before)) set(name, value);
 });
 
-test('all forwarding settings are restored, including kernel side effects', () => {
-  enableForwarding(4, silentLogger);
-  enableForwarding(6, silentLogger);
+test('the settings that forwarding needs are restored', async () => {
+  await enableForwarding(vips, silentLogger);
   changeSetting(announce, '2');
-  assert.equal(readSetting('net/ipv4/conf/eth1/forwarding'), '1');
+  assert.notEqual(readSetting('net/ipv4/conf/eth1/forwarding'), '0');
 
-  const { restored, failed } = restoreSettings(file);
+  const { restored, failed } = sweepHost({ hostSettings: file, cache: null });
 
   assert.deepEqual(present(), before);
   assert.deepEqual(failed, []);
-  assert.ok(restored.includes('net.ipv4.ip_forward=0'));
+  assert.ok(restored?.includes('net.ipv4.conf.eth1.send_redirects=1'));
   assert.equal(existsSync(file), false);
   assert.deepEqual(restoreSettings(file), { restored: [], failed: [] });
 });
@@ -104,9 +104,11 @@ for (const [program, table] of [
   ['kube-proxy', 'kube-proxy'],
   ['Docker or a CNI', 'nat'],
 ]) {
-  test(`forwarding stays on if ${program} has started since`, (t) => {
-    enableForwarding(4, silentLogger);
-    enableForwarding(6, silentLogger);
+  test(`forwarding stays on if ${program} has started since`, async (t) => {
+    await enableForwarding(vips, silentLogger);
+    // Version 0.13.0 has left such a record.
+    changeSetting(forward, '1');
+    set('net/ipv6/conf/all/forwarding', '1');
     changeSetting(announce, '2');
     const expected = { ...present(), [announce]: '1', 'net/ipv4/conf/eth1/send_redirects': '1' };
     run(`nft add table ip ${table}`);

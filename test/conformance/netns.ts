@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { closeSync, openSync } from 'node:fs';
+import { closeSync, openSync, readdirSync, writeFileSync } from 'node:fs';
 import koffi from 'koffi';
 import { EVERY_RIGHT, withRights } from '../../src/linux/process/capabilities.ts';
 
@@ -30,6 +30,14 @@ export function enterFreshNamespace(): void {
   assert.equal(process.getuid?.(), 0, 'this test makes network namespaces and needs root');
   assert.equal(unshare(CLONE_NEWNET), 0, 'could not make a network namespace');
   run('ip link set lo up');
+}
+
+/** Has the caller's namespace forward packets, as a node on which an agent runs does. */
+export function forwardPackets(): void {
+  run('sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1');
+  for (const link of readdirSync('/proc/sys/net/ipv4/conf')) {
+    writeFileSync(`/proc/sys/net/ipv4/conf/${link}/send_redirects`, '0');
+  }
 }
 
 /** A namespace with a name; deleted when the process exits, however the test ended. */

@@ -10,7 +10,6 @@ import { connect, createServer } from 'node:net';
 import { after, suite, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { systemClock } from '../../src/base/clock.ts';
-import { silentLogger } from '../../src/base/log.ts';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
@@ -67,16 +66,6 @@ suite('the table', () => {
       run(`nft ${flush}`);
       await forwarder.set([plan(1)]);
       assert.equal(listing(), whole, flush);
-    }
-  });
-
-  test('enables forwarding again after another program disabled it', async () => {
-    const plans = [plan(1), { ...plan(1), name: 'six', address: 'fd10::1', backends: [] }];
-    const names = ['net.ipv4.ip_forward', 'net.ipv6.conf.all.forwarding'];
-    for (let times = 0; times < 2; times++) {
-      await forwarder.set(plans);
-      assert.equal(run(`sysctl -n ${names.join(' ')}`), '1\n1\n');
-      run(`sysctl -qw ${names.map((name) => `${name}=0`).join(' ')}`);
     }
   });
 
@@ -334,14 +323,14 @@ suite('a large table', () => {
 
   test('is built, taken over and shrunk in several transactions, without a gap', async () => {
     run('nft flush ruleset');
-    const built = await progress(new NftForwarder(slotsOf, silentLogger), plansOf(100, 300));
+    const built = await progress(new NftForwarder(slotsOf), plansOf(100, 300));
     assert.ok(built.length > 2 && built.at(-1) === 200, `${built}`);
     const expected = content();
 
     run('nft flush ruleset');
-    await new NftForwarder(slotsOf, silentLogger).set(plansOf(0, 200));
+    await new NftForwarder(slotsOf).set(plansOf(0, 200));
     run(`nft add chain ${TABLE} foreign`);
-    const successor = new NftForwarder(slotsOf, silentLogger);
+    const successor = new NftForwarder(slotsOf);
     const takenOver = await progress(successor, plansOf(100, 300));
     assert.ok(takenOver.length > 2 && takenOver.every((count) => count === 200), `${takenOver}`);
     assert.equal(content(), expected);
@@ -354,7 +343,7 @@ suite('a large table', () => {
 
   test('wakes no watcher while it loads, and hides no flush from them', async (t) => {
     run('nft flush ruleset');
-    const target = new NftForwarder(slotsOf, silentLogger);
+    const target = new NftForwarder(slotsOf);
     await target.set([plan(0)]);
     let changes = 0;
     const watch = watchRules(systemClock(), () => changes++);
@@ -368,7 +357,7 @@ suite('a large table', () => {
 
   test('reports a flush between two transactions, and repairs it the next time', async () => {
     run('nft flush ruleset');
-    const target = new NftForwarder(slotsOf, silentLogger);
+    const target = new NftForwarder(slotsOf);
     const plans = plansOf(0, 200);
     target.onProgress = () => {
       target.onProgress = () => undefined;
@@ -385,7 +374,7 @@ suite('a large table', () => {
     run('nft flush ruleset');
     run(`nft add table ${TABLE}`);
     run(`nft add chain ${TABLE} arriving { type filter hook input priority 0; }`);
-    await new NftForwarder(slotsOf, silentLogger).set(plansOf(0, 200));
+    await new NftForwarder(slotsOf).set(plansOf(0, 200));
     assert.equal(served(), 200);
     assert.match(run(`nft list chain ${TABLE} arriving`), /type nat hook prerouting/);
   });

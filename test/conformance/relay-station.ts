@@ -7,7 +7,7 @@ import { createMap, MapType, updateMap } from '../../src/linux/bpf/syscall.ts';
 import { u32 } from '../../src/linux/netlink/message.ts';
 import { RelayForwarder } from '../../src/linux/relay/forwarder.ts';
 import { RELAY_TABLE } from '../../src/linux/relay/rules.ts';
-import { run } from './netns.ts';
+import { forwardPackets, run } from './netns.ts';
 
 export type RelayRequest =
   | { readonly what: 'set'; readonly plans: readonly ForwardPlan[] }
@@ -29,6 +29,7 @@ let forwarder: RelayForwarder | null = null;
 
 /** A relay without a fence, whose deadline is set here. */
 export function newRelay(isHeld: boolean): RelayForwarder {
+  forwardPackets();
   const shape = { keyBytes: 4, valueBytes: 8, maxEntries: 1, name: 'deadline' } as const;
   const cells = createMap({ type: MapType.array, ...shape });
   const farOff = Buffer.alloc(8, 0x7f);
@@ -59,7 +60,6 @@ export function askRelay(request: RelayRequest): Promise<unknown> {
     case 'counts':
       return forwarder.counts();
     case 'lose rules':
-      run('sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1');
       return Promise.resolve(run(`nft delete table inet ${RELAY_TABLE}`));
     case 'clear':
       return forwarder.clear();

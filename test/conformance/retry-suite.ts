@@ -7,7 +7,6 @@ import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { after, before, suite, test } from 'node:test';
 import { errorCode } from '../../src/base/errors.ts';
-import { silentLogger } from '../../src/base/log.ts';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardBackend, ForwardPlan } from '../../src/lb/ports.ts';
 import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
@@ -19,6 +18,7 @@ import {
   cable,
   enterFreshNamespace,
   enterNamespace,
+  forwardPackets,
   inNamespace,
   run,
   waitUntilLocal,
@@ -50,6 +50,7 @@ const namespaces = new Map<Place, string>();
 /** Call once, before {@link retrySuite}. */
 export function createRetryNetwork(): void {
   enterFreshNamespace();
+  forwardPackets();
   for (const place of ['client', 'pod', 'server'] as const) {
     const [name, subnet] = [addNamespace(place), SUBNETS[place]];
     namespaces.set(place, name);
@@ -151,7 +152,7 @@ interface Expectation {
 
 /** All cases run at once, because a retry takes a second. */
 async function expect({ table, cases, first, retries, ...expected }: Expectation): Promise<void> {
-  const forwarder = new NftForwarder(slotsOf, silentLogger, table);
+  const forwarder = new NftForwarder(slotsOf, table);
   const planned = cases.map((each) => [each, planOf(each, PORTS[first], retries)] as const);
   const plans: readonly ForwardPlan[] = planned.map(([, plan]) => plan);
   await forwarder.set(plans);

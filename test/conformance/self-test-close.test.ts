@@ -19,6 +19,7 @@ const SILENT = { address: '10.78.0.99', port: 6443 };
 const WAY = { kind: 'nftables', port: 6443 } as const;
 
 enterFreshNamespace();
+run('sysctl -qw net.ipv4.ip_forward=1');
 cable('eth0', addNamespace('backend'), { v4: '10.78.0', v6: 'fd78' });
 
 function newSelfTest(clock: Clock): ReturnType<typeof createSelfTest> {

@@ -8,6 +8,7 @@ import { createServer } from 'node:net';
 import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
+import { disableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { createSelfTest, SELF_TEST_TABLE } from '../../src/linux/packets/self-test.ts';
@@ -41,6 +42,7 @@ before(async () => {
 after(async () => {
   server.close();
   await selfTest.close();
+  await disableForwarding();
   assert.equal(run('nft list tables').trim(), '');
 });
 
@@ -188,7 +190,7 @@ test('watchRules() reports rules, routes and forwarding, except our rules', asyn
   // Each interface sends its own event for these, so the count is not checked.
   for (const name of ['net.ipv4.ip_forward', 'net.ipv6.conf.all.forwarding']) {
     heard = Promise.withResolvers();
-    run(`sysctl -qw ${name}=0`);
+    run(`sysctl -qw ${name}=1`);
     await heard.promise;
   }
 });

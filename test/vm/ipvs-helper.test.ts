@@ -36,7 +36,7 @@ const forwarder = new OffloadedForwarder({
       return helper;
     },
   },
-  prepareHost: () => undefined,
+  prepareHost: async () => undefined,
 });
 const selfTest = createSelfTest({ clock, random: prng(5), virtualServers: forwarder });
 

@@ -4,7 +4,13 @@
  */
 import type { Server } from 'node:net';
 import type { ForwardBackend, ForwardPlan } from '../../src/lb/ports.ts';
-import { addNamespace, enterFreshNamespace, inNamespace, run } from '../conformance/netns.ts';
+import {
+  addNamespace,
+  enterFreshNamespace,
+  forwardPackets,
+  inNamespace,
+  run,
+} from '../conformance/netns.ts';
 import { dial, line, type Place, serve } from './sockets.ts';
 
 export const PORT = 6443;
@@ -39,6 +45,7 @@ export interface IpvsScene {
 
 export function createScene(): IpvsScene {
   enterFreshNamespace();
+  forwardPackets();
   const lan = addNamespace('lan');
   inNamespace(lan, () => {
     run('ip link add br0 type bridge stp_state 0 forward_delay 0');

@@ -7,6 +7,7 @@ import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
 import type { SelfTest } from '../../src/lb/ports.ts';
+import { disableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { querySocket, rulesetNumber } from '../../src/linux/nftables/nft.ts';
@@ -28,12 +29,15 @@ const forwarder = createIpvsForwarder();
 
 before(() => {
   scene = createScene();
+  // The backends' replies must pass the filter of a host that forwards only for Holdfast.
+  run('sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0');
   // It belongs to the namespace in which it is made.
   selfTest = createSelfTest({ clock: systemClock(), random: prng(5), virtualServers: forwarder });
 });
 after(async () => {
   await selfTest.close();
   await forwarder.clear();
+  await disableForwarding();
   scene.close();
   assert.equal(`${run('ipvsadm -Sn')}${run('nft list tables')}`.trim(), '');
 });

@@ -3,6 +3,7 @@
  * change may have loaded a saved ruleset, which contains outdated copies of our tables.
  */
 import { describeError, OperatingError } from '../../base/errors.ts';
+import { checkForwarding } from '../../linux/host/forwarding-sysctls.ts';
 import { tableExists } from '../../linux/nftables/nft.ts';
 import { currentRuleset } from '../../linux/nftables/nft-monitor.ts';
 import { restoreWatchedTables } from '../../linux/nftables/watched-tables.ts';
@@ -33,10 +34,12 @@ export function pollSavedTables(c: Components): () => void {
  * tables. The caller then checks again at its next poll, in case the replacement has failed.
  */
 function replaceSavedTables(c: Components): boolean {
-  // A witness writes no tables, and may lack the privilege to list them.
-  if (c.deps.config.role === 'witness' || c.nft.fault !== null) return false;
   const warn = (error: unknown): void =>
     c.deps.log.warn('agent.cleanup-failed', { why: describeError(error) });
+  // This is needed even if nft is broken, because the host must not forward without its filter.
+  checkForwarding(c.deps.log).catch(warn);
+  // A witness writes no tables, and may lack the privilege to list them.
+  if (c.deps.config.role === 'witness' || c.nft.fault !== null) return false;
   restoreWatchedTables().catch(warn);
   try {
     return replaceSavedFence(c);

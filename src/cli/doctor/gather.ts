@@ -23,6 +23,7 @@ import { PROBED_GUARDS, probeGuards } from '../../linux/fence/guard-probe.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
 import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
 import { savedTables } from '../../linux/host/firewall-files.ts';
+import { forwardsFor } from '../../linux/host/forwarding-sysctls.ts';
 import {
   clockSynchronized,
   conntrackUsage,
@@ -157,8 +158,8 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     ...(await kubeIpvsArp()),
     podBridge: bridgeBeforePods((document?.members ?? []).map(({ address }) => hostOf(address))),
     kubeletPicksIpv6: kubeletPicksIpv6(host.links),
-    ipForward: sysctl(['net', 'ipv4', 'ip_forward']) === 1,
-    ip6Forward: sysctl(['net', 'ipv6', 'conf', 'all', 'forwarding']) === 1,
+    ipForward: forwardsFor(4),
+    ip6Forward: forwardsFor(6),
     ports: ports(document, config),
     peers,
     clockSynchronized: clockSynchronized(),

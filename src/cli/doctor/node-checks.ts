@@ -266,15 +266,16 @@ function isV4({ address }: { readonly address: string }): boolean {
 
 function forwarding(
   what: string,
-  isOn: boolean,
+  forwardsFor: DoctorFacts['ipForward'],
   routed: readonly { readonly name: string }[],
   sysctl: string,
 ): Check {
   const name = `sysctl-${what}`;
-  if (isOn) return ok(name, `${sysctl} is on`);
+  if (forwardsFor === 'all') return ok(name, `${sysctl} is on`);
+  if (forwardsFor === 'holdfast') return ok(name, "only Holdfast's own packets are forwarded");
   if (routed.length === 0) return ok(name, `${sysctl} is off, and nothing needs it`);
   const names = routed.map((frontend) => frontend.name).join(', ');
-  return fail(name, `${sysctl} is off, and ${names} needs it`, `sysctl ${sysctl}=1`);
+  return fail(name, `${sysctl} is off, and ${names} needs it`, "see the agent's log for the cause");
 }
 
 function conntrackChecks(conntrack: DoctorFacts['conntrack'], isUsed: boolean): readonly Check[] {

@@ -7,7 +7,7 @@ import { createIpvsForwarder } from '../../linux/ipvs/forwarder.ts';
 import { IPVS_TABLE } from '../../linux/ipvs/rules.ts';
 import { turnOnSettings } from '../../linux/ipvs/settings.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
-import { FORWARD_TABLE, familyOf } from '../../linux/nftables/forwarding-rules.ts';
+import { FORWARD_TABLE } from '../../linux/nftables/forwarding-rules.ts';
 import { unwatchTable, watchTable } from '../../linux/nftables/watched-tables.ts';
 import { RELAY_TABLE, relayTable } from '../../linux/relay/rules.ts';
 import { entryPath } from '../../process/entries.ts';
@@ -32,11 +32,12 @@ export function createTableForwarder(
     table,
     local:
       table === 'ipvs'
-        ? createIpvsForwarder(log)
-        : new NftForwarder(slotsOf, log, table === 'relay' ? relayTable : undefined),
+        ? createIpvsForwarder()
+        : new NftForwarder(slotsOf, table === 'relay' ? relayTable : undefined),
     helpers: processHost(entryPath('nftables')),
-    prepareHost: (plans) => {
-      for (const family of new Set(plans.map(familyOf))) enableForwarding(family, log);
+    prepareHost: async (plans) => {
+      const vips = plans.map(({ address }) => address);
+      await enableForwarding(vips, log);
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
     onPlans: (plans) => {

@@ -2,7 +2,6 @@
 
 import { defined } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
-import { silentLogger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import { afterFullSlices, turnClock } from '../../base/slices.ts';
 import { createIpvsForwarder, type Marks, type PlanHost } from '../../linux/ipvs/forwarder.ts';
@@ -50,13 +49,9 @@ function reportProgress(): void {
 function create(table: TableName, marks: Marks | undefined): Target {
   if (table === 'ipvs') {
     afterFullSlices(turnClock(), reportProgress);
-    return createIpvsForwarder(silentLogger, marks);
+    return createIpvsForwarder(marks);
   }
-  const created = new NftForwarder(
-    slotsOf,
-    silentLogger,
-    table === 'relay' ? relayTable : undefined,
-  );
+  const created = new NftForwarder(slotsOf, table === 'relay' ? relayTable : undefined);
   created.onProgress = reportProgress;
   return created;
 }

@@ -37,7 +37,7 @@ export interface OffloadedDeps {
    * Sets the sysctls that these plans need. This runs in the agent and not in the helper, because
    * only the agent records the previous values, from which the sysctls are later restored.
    */
-  readonly prepareHost: (plans: readonly ForwardPlan[]) => void;
+  readonly prepareHost: (plans: readonly ForwardPlan[]) => Promise<void>;
   /** Called before each change, with the plans that the table is to have. */
   readonly onPlans?: (plans: readonly ForwardPlan[]) => void;
 }
@@ -79,6 +79,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
     this.#deps.onPlans?.(plans);
     return this.#enqueue(async () => {
       this.#plans = plans;
+      await this.#deps.prepareHost(plans);
       if (!isLarge && this.#helper === null) await local.set(plans);
       else await this.#setInHelper();
     });
@@ -90,7 +91,7 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
       // If the helper has died, its replacement gets the frontends' plans first. Without them, it
       // would remove the frontends from the table.
       const helper = this.#running ?? (await this.#setInHelper());
-      this.#deps.prepareHost([selfTestPlan]);
+      await this.#deps.prepareHost([selfTestPlan]);
       return helper.call({ method: 'installSelfTest', selfTestPlan });
     });
   }
@@ -142,7 +143,6 @@ export class OffloadedForwarder implements Forwarder, PlanHost {
    * its rules have stayed in the kernel.
    */
   async #setInHelper(): Promise<Helper> {
-    this.#deps.prepareHost(this.#plans);
     const helper = this.#running ?? new Helper(this.#deps, this.#deps.local.handOver?.());
     this.#helper = helper;
     await helper.set(this.#plans);

@@ -27,7 +27,8 @@ const SYSCTL_DIRS = [
 ];
 /**
  * Writing one of these sysctls makes the kernel overwrite others. They are restored first, so that
- * they do not overwrite values that have just been restored.
+ * they do not overwrite values that have just been restored. Only a ledger that version 0.13.0 or
+ * earlier began in this boot has them.
  */
 const MASTERS = ['net/ipv4/ip_forward', 'net/ipv6/conf/all/forwarding'];
 
@@ -76,12 +77,20 @@ export function readSetting(name: string): string {
 /**
  * Sets the sysctl `name`, and records its previous value.
  *
- * @param along the sysctls that the kernel changes as a side effect, which are recorded too
  * @throws OperatingError `sysctl-missing`, `sysctl-refused`
  */
-export function changeSetting(name: string, value: string, along: readonly string[] = []): void {
+export function changeSetting(name: string, value: string): void {
   // Record first, so that a crash cannot leave an unrecorded change.
-  remember([name, ...along], (each) => (each === name ? value : readSetting(each)));
+  remember(name, value, readSetting(name));
+  writeSetting(name, value);
+}
+
+/**
+ * Sets the sysctl `name` without a record, for a caller that undoes the change itself.
+ *
+ * @throws OperatingError `sysctl-refused`
+ */
+export function writeSetting(name: string, value: string): void {
   try {
     writeFileSync(writablePath(name), value);
   } catch (cause) {
@@ -92,7 +101,6 @@ export function changeSetting(name: string, value: string, along: readonly strin
       cause,
     });
   }
-  recordSideEffects(along);
 }
 
 /**
@@ -102,13 +110,7 @@ export function changeSetting(name: string, value: string, along: readonly strin
 export function changeSettingAtOnce(name: string, value: string): void {
   const was = readSetting(name);
   writeFileSync(writablePath(name), value);
-  setImmediate(() =>
-    remember(
-      [name],
-      () => value,
-      () => was,
-    ),
-  );
+  setImmediate(() => remember(name, value, was));
 }
 
 export interface Restored {
@@ -156,37 +158,15 @@ export function restoreSettings(
   return { restored, failed, ...(inUse.length > 0 && { inUse }) };
 }
 
-/**
- * Records in the ledger the original values of the sysctls `names`.
- *
- * @param next returns the value that a sysctl is expected to have after the change
- */
-function remember(
-  names: readonly string[],
-  next: (name: string) => string,
-  wasOf: (name: string) => string = readSetting,
-): void {
+/** Records in the ledger that the sysctl `name` changes from `now` to `set`. */
+function remember(name: string, set: string, now: string): void {
   if (file === null) return;
   const known = readLedger(file)?.settings ?? {};
-  const changed = names.map((name): [string, Changed] => {
-    const [now, former] = [wasOf(name), known[name]];
-    // If another program has changed the setting since our last change, that program's value
-    // becomes the one to restore.
-    const was = former === undefined || former.set !== now ? now : former.was;
-    return [name, { was, set: next(name) }];
-  });
-  write(file, { ...known, ...Object.fromEntries(changed) });
-}
-
-/** Records settings that the kernel changed as a side effect. */
-function recordSideEffects(names: readonly string[]): void {
-  if (file === null || names.length === 0) return;
-  const settings = { ...readLedger(file)?.settings };
-  for (const name of names) {
-    const { was } = settings[name] ?? { was: readSetting(name) };
-    settings[name] = { was, set: readSetting(name) };
-  }
-  write(file, settings);
+  const former = known[name];
+  // If another program has changed the setting since our last change, that program's value becomes
+  // the one to restore.
+  const was = former === undefined || former.set !== now ? now : former.was;
+  write(file, { ...known, [name]: { was, set } });
 }
 
 /**
@@ -228,7 +208,7 @@ function bootAndNetnsId(): string {
 }
 
 /** Null if the setting no longer exists, for example because its interface was deleted. */
-function settingOf(name: string): string | null {
+export function settingOf(name: string): string | null {
   try {
     return readFileSync(`${SYSCTL}/${name}`, 'utf8').trim();
   } catch {

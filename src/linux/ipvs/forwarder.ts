@@ -14,7 +14,6 @@
 import { defined } from '../../base/assert.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { ipFamily } from '../../base/ip.ts';
-import { type Logger, silentLogger } from '../../base/log.ts';
 import { serial } from '../../base/serial.ts';
 import { atOnce, inSlices, mapping, turnClock, type Work } from '../../base/slices.ts';
 import type {
@@ -24,7 +23,6 @@ import type {
   ForwardPlan,
   IdleLimit,
 } from '../../lb/ports.ts';
-import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
 import { nft, tableExists } from '../nftables/nft.ts';
@@ -90,15 +88,13 @@ export interface VirtualServerForwarder extends Forwarder, PlanHost {
 }
 
 export function createIpvsForwarder(
-  log: Logger = silentLogger,
   inherited: Marks = { byPlan: [], last: null },
 ): VirtualServerForwarder {
-  return new IpvsForwarder(log, inherited);
+  return new IpvsForwarder(inherited);
 }
 
 class IpvsForwarder implements VirtualServerForwarder {
   readonly kind = 'ipvs';
-  readonly #log: Logger;
   readonly #clock = turnClock();
   readonly #check = ipvsTableCheck();
   #servers: VirtualServers | null = null;
@@ -134,8 +130,7 @@ class IpvsForwarder implements VirtualServerForwarder {
   /** Serializes changes in call order. */
   readonly #inTurn = serial();
 
-  constructor(log: Logger, inherited: Marks) {
-    this.#log = log;
+  constructor(inherited: Marks) {
     this.#marks = new Map(inherited.byPlan);
     this.#lastMark = inherited.last;
   }
@@ -367,9 +362,6 @@ class IpvsForwarder implements VirtualServerForwarder {
     const servers = this.#open();
     refuseUnroutable(plans);
     if (plans.length === 0) return servers;
-    for (const family of new Set(plans.map(({ address }) => familyOf(address)))) {
-      enableForwarding(family, this.#log);
-    }
     turnOnSettings();
     servers.keepIdleTcp(IDLE_TCP_SECONDS);
     return servers;

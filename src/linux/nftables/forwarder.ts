@@ -6,8 +6,6 @@
 import { spawnSync } from 'node:child_process';
 import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
-import { ipFamily } from '../../base/ip.ts';
-import { type Logger, silentLogger } from '../../base/log.ts';
 import { serial } from '../../base/serial.ts';
 import type {
   ForwardBackend,
@@ -17,7 +15,6 @@ import type {
   IdleLimit,
   Protocol,
 } from '../../lb/ports.ts';
-import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
 import { listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -49,9 +46,9 @@ import { transitTest } from './transit.ts';
  */
 let absence: string | null | undefined;
 
-/** Creates a forwarder that works in the caller's network namespace. */
-export function createNftForwarder(slots: SlotsOf, log: Logger = silentLogger): Forwarder {
-  return new NftForwarder(slots, log);
+/** Creates a forwarder in the caller's network namespace. The caller enables IP forwarding. */
+export function createNftForwarder(slots: SlotsOf): Forwarder {
+  return new NftForwarder(slots);
 }
 
 /**
@@ -72,7 +69,6 @@ export class NftForwarder implements Forwarder {
    */
   onProgress = (): void => undefined;
   readonly #slots: SlotsOf;
-  readonly #log: Logger;
   readonly #table: ForwardTable;
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #route = new NetlinkSocket(NETLINK_ROUTE);
@@ -99,9 +95,8 @@ export class NftForwarder implements Forwarder {
    */
   #localAddresses = new Set<string>();
 
-  constructor(slots: SlotsOf, log: Logger, table = forwardTable) {
+  constructor(slots: SlotsOf, table = forwardTable) {
     this.#slots = slots;
-    this.#log = log;
     this.#table = table;
     this.#check = new TableCheck('inet', table.name, this.#netfilter);
   }
@@ -282,9 +277,6 @@ export class NftForwarder implements Forwarder {
   }
 
   async #set(plans: readonly ForwardPlan[]): Promise<void> {
-    for (const family of new Set(plans.map(({ address }) => ipFamily(address)))) {
-      if (family !== null) enableForwarding(family, this.#log);
-    }
     const isIntact = this.#check.verify();
     if (isIntact && plans === this.#plans) return;
     // If there are no plans and no table to remove, nft is not run, so this also works on a host

@@ -131,7 +131,7 @@ class TunSelfTest implements SelfTest {
 
   detour(vip: string, backends: readonly Endpoint[]): Promise<string | null> {
     return this.#inTurn(async () => {
-      enableForwarding(ipFamily(vip) ?? 4, this.#deps.log ?? silentLogger);
+      await this.#enableForwarding(ipFamily(vip) ?? 4);
       const addresses = [...new Set(backends.map(({ address }) => address))];
       const way = await detour(this.#ways, vip, addresses, this.#recentAddresses());
       if (way !== null) return way;
@@ -160,7 +160,7 @@ class TunSelfTest implements SelfTest {
         { address: ADDRESSES[family].device, port },
       );
       if (missed !== null) return missed;
-      const device = this.#deviceFor(family);
+      const device = await this.#deviceFor(family);
       if (!this.#check.verify()) await this.#writeTable();
       const syn = this.#synTo(family, port, ARBITRARY_CLIENT_PORT);
       const before = this.#letIn();
@@ -219,7 +219,7 @@ class TunSelfTest implements SelfTest {
     // synthetic client arrives on its own interface, so it would not run into that fault.
     const bridge = bridgeInTheWay(this.#route, backend.address);
     if (bridge !== null) return bridge;
-    const device = this.#deviceFor(family);
+    const device = await this.#deviceFor(family);
     const server = { address: ADDRESSES[family].device, port };
     if (kind === 'ipvs') await this.#deps.virtualServers.installSelfTest(planFor(server, backend));
     const syn =
@@ -236,14 +236,20 @@ class TunSelfTest implements SelfTest {
     return mtuMismatch(this.#route, backend.address, answer.mss);
   }
 
-  #deviceFor(family: IpFamily): SelfTestDevice {
+  async #deviceFor(family: IpFamily): Promise<SelfTestDevice> {
     this.#requireOpen();
-    enableForwarding(family, this.#deps.log ?? silentLogger);
     this.#device ??= new SelfTestDevice();
     // Set up only the address family under test, because the host may have disabled the other
     // family.
     this.#device.connect(this.#route, ADDRESSES[family].device, ADDRESSES[family].client);
+    // This comes last, because IPv4 forwarding is enabled for each interface that exists.
+    await this.#enableForwarding(family);
+    this.#requireOpen();
     return this.#device;
+  }
+
+  #enableForwarding(family: IpFamily): Promise<void> {
+    return enableForwarding([ADDRESSES[family].device], this.#deps.log ?? silentLogger);
   }
 
   #recentLinks(): readonly ClientLink[] {

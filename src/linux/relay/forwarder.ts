@@ -96,7 +96,7 @@ export class RelayForwarder implements Forwarder {
 
   constructor(deps: RelayDeps) {
     this.#deps = deps;
-    this.#rules = deps.rules ?? new NftForwarder(deps.slots, deps.log, relayTable);
+    this.#rules = deps.rules ?? new NftForwarder(deps.slots, relayTable);
   }
 
   unavailable(): string | null {

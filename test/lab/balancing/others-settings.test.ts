@@ -86,11 +86,12 @@ test('hosts without IPv6 balance in the kernel', async () => {
 test('balancing continues after another program disables forwarding', async () => {
   const holder = await cluster.leader();
   assert.ok(holder !== null);
-  await on(holder, 'sysctl -qw net.ipv4.ip_forward=0');
-  await until(async () => (await on(holder, 'sysctl -n net.ipv4.ip_forward')).trim() === '1', {
-    what: 'forwarding to be on again',
-  });
-  await assertReached(holder, places, [vip]);
+  await on(holder, 'sysctl -qw net.ipv4.ip_forward=1 net.ipv4.ip_forward=0');
+  const setting = (): Promise<string> => on(holder, 'sysctl -n net.ipv4.conf.eth1.forwarding');
+  await until(async () => (await setting()).trim() !== '0', { what: 'forwarding to be on again' });
+  await assertReached(holder, [...lab.hosts, lab.client, router.client], [vip]);
+  // The pods need their host to forward for them.
+  await on(holder, 'sysctl -qw net.ipv4.ip_forward=1');
 });
 
 /** As Docker does when it starts. */

@@ -205,7 +205,7 @@ test('while there is a node, nothing is uninstalled', async () => {
 test('uninstalling restores the host to its original state', async () => {
   await booted.must(['systemctl', 'disable', '--now', 'holdfast']);
   const said = await booted.must(['holdfast', 'reset', '--yes']);
-  assert.match(said, /^restored net\.ipv4\.ip_forward=0$/m);
+  assert.match(said, /^restored net\.ipv4\.conf\.eth0\.send_redirects=1$/m);
   const { code, stderr } = await uninstall();
 
   assert.equal(code, 0, stderr);

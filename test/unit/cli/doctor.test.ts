@@ -40,8 +40,8 @@ const WELL: DoctorFacts = {
   kernelRelease: '6.12.3-amd64',
   vips: [VIP],
   conntrack: { count: 10, max: 262_144, establishedSeconds: 432_000 },
-  ipForward: true,
-  ip6Forward: true,
+  ipForward: 'all',
+  ip6Forward: 'all',
   ports: [
     { port: 7443, what: 'members', listeners: [{ address: '::', program: 'node' }] },
     { port: 7444, what: 'http', listeners: [{ address: '127.0.0.1', program: 'node' }] },
@@ -300,7 +300,7 @@ test('disabled ip_forward is reported only if a frontend needs it', () => {
   const [first] = healthy.frontends;
   assert.ok(first !== undefined);
   const frontends = (dataPath: string): Partial<DoctorFacts> => ({
-    ipForward: false,
+    ipForward: 'none',
     status: { value: { ...healthy, frontends: [{ ...first, dataPath }] } },
   });
 
@@ -308,12 +308,12 @@ test('disabled ip_forward is reported only if a frontend needs it', () => {
   assert.match(worse(frontends('nftables')).join('\n'), /fail sysctl-ip-forward/);
   const overIpv6 = { ...first, dataPath: 'nftables', address: 'fd00::100' };
   assert.match(
-    worse({ ip6Forward: false, status: { value: { ...healthy, frontends: [overIpv6] } } }).join(),
+    worse({ ip6Forward: 'none', status: { value: { ...healthy, frontends: [overIpv6] } } }).join(),
     /fail sysctl-ip6-forward: net.ipv6.conf.all.forwarding is off/,
   );
   const hasty = { count: 1, max: 9, establishedSeconds: 3_600 };
   assert.match(
-    worse({ ...frontends('nftables'), ipForward: true, conntrack: hasty }).join(),
+    worse({ ...frontends('nftables'), ipForward: 'all', conntrack: hasty }).join(),
     /warn sysctl-conntrack-timeout: .* after 3600 s, which breaks idle watches/,
   );
 });

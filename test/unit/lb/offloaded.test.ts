@@ -37,7 +37,7 @@ class World {
     clock: new ManualClock(),
     table: 'ipvs',
     helpers: { spawn: () => this.#spawn() },
-    prepareHost: () => undefined,
+    prepareHost: async () => undefined,
     local: {
       kind: 'ipvs',
       unavailable: () => null,
