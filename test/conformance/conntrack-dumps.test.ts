@@ -1,10 +1,12 @@
-/** The number of dumps that list several VIPs, for which a failover can wait. Needs root. */
+/** What it costs to list conntrack, for which a failover can wait, and its zones. Needs root. */
 import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { writeFileSync } from 'node:fs';
 import { after, type TestContext, test } from 'node:test';
-import { Conntrack } from '../../src/linux/netlink/conntrack.ts';
+import { type Connection, Conntrack, endMatchingSync } from '../../src/linux/netlink/conntrack.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
+import { endUntranslated } from '../../src/linux/netlink/untranslated.ts';
+import { NETLINK_NETFILTER, nftSync } from '../../src/linux/nftables/nft.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();
@@ -14,7 +16,11 @@ run('nft table inet t { chain c { type filter hook output priority 0; ct state n
 // By default, entries would expire while a slow machine is still adding the others.
 writeFileSync('/proc/sys/net/netfilter/nf_conntrack_udp_timeout', '3600');
 const conntrack = new Conntrack();
-after(() => conntrack.close());
+const socket = new NetlinkSocket(NETLINK_NETFILTER);
+after(() => {
+  conntrack.close();
+  socket.close();
+});
 
 async function addEntries(address: string, count: number): Promise<void> {
   await using socket = createSocket(address.includes(':') ? 'udp6' : 'udp4');
@@ -48,4 +54,69 @@ test('the kernel filters a large table for each IPv4 VIP', async (t) => {
 
 test('IPv6 VIPs, for which the kernel cannot filter, always share one dump', async (t) => {
   assert.equal(await countDumps(t, 'fd77::', 10_000), 1);
+});
+
+const sweep = (vip: string): Promise<number> =>
+  endUntranslated(new Map([[vip, [{ protocol: 'udp', port: 1 }]]]));
+
+async function entriesOf(vip: string): Promise<number> {
+  let count = 0;
+  await conntrack.to(vip, 'udp', () => count++);
+  return count;
+}
+
+test('the kernel does not list one-way flows that have their DNAT for a sweep', async (t) => {
+  const vip = '127.0.3.1';
+  await conntrack.endMatching(new Set([vip]), () => true);
+  await addEntries(vip, 1);
+  nftSync(`table ip proxy { chain c {
+    type nat hook output priority -100; ip daddr ${vip} dnat to 127.0.3.2; }; }`);
+  await addEntries(vip, 500);
+  const { dumpInTurns } = NetlinkSocket.prototype;
+  let listed = 0;
+  const counting: typeof dumpInTurns = function (this: NetlinkSocket, request, onMessage) {
+    return dumpInTurns.call(this, request, (message) => {
+      listed++;
+      onMessage(message);
+    });
+  };
+  t.mock.method(NetlinkSocket.prototype, 'dumpInTurns', counting);
+  assert.deepEqual([await sweep(vip), listed], [1, 1]);
+  assert.equal(await entriesOf(vip), 500);
+});
+
+for (const [at, zone] of ['zone', 'original zone', 'reply zone'].entries()) {
+  test(`every kind of deletion finds an entry with \`ct ${zone} set\``, async () => {
+    for (const [ip, vip] of [
+      ['ip', `127.0.4.${at + 1}`],
+      ['ip6', `fd77::4:${at + 1}`],
+    ] as const) {
+      nftSync(`table inet zones { chain c {
+        type filter hook output priority raw; ${ip} daddr ${vip} ct ${zone} set 7; }; }`);
+      const isOwn = ({ to }: Connection): boolean => to.address === vip;
+      const find = () => conntrack.find(ip === 'ip' ? 4 : 6, 'unanswered', isOwn);
+      const deletions = {
+        end: () => conntrack.end(vip, 'udp', isOwn),
+        endMatching: () => conntrack.endMatching(new Set([vip]), isOwn),
+        endMatchingSync: () => endMatchingSync(socket, new Set([vip]), isOwn),
+        drop: async () => conntrack.drop(await find()),
+        forget: async () => conntrack.forget(await find()),
+        sweep: () => sweep(vip),
+      };
+      for (const [name, deletion] of Object.entries(deletions)) {
+        await addEntries(vip, 1);
+        assert.equal(await entriesOf(vip), 1);
+        await deletion();
+        assert.equal(await entriesOf(vip), 0, `${name} for ${vip}`);
+      }
+    }
+  });
+}
+
+test('only an entry in zone 0 keeps the sweeps going', async () => {
+  const [zoned, plain] = ['127.0.5.1', '127.0.5.2'];
+  nftSync(`table inet zones { chain c {
+    type filter hook output priority raw; ip daddr ${zoned} ct zone set 7; }; }`);
+  for (const vip of [zoned, plain]) await addEntries(vip, 1);
+  assert.deepEqual([await sweep(zoned), await sweep(plain)], [0, 1]);
 });

@@ -24,10 +24,12 @@ const CTA_STATUS = 3;
 const CTA_PROTOINFO = 4;
 const CTA_TIMEOUT = 7;
 const CTA_ID = 12;
+const CTA_ZONE = 18;
 const CTA_FILTER = 25;
 const CTA_STATUS_MASK = 26;
 const CTA_TUPLE_IP = 1;
 const CTA_TUPLE_PROTO = 2;
+const CTA_TUPLE_ZONE = 3;
 const CTA_IP_V4_SRC = 1;
 const CTA_IP_V4_DST = 2;
 const CTA_IP_V6_SRC = 3;
@@ -85,13 +87,15 @@ export interface Connection {
   readonly isAnswered: boolean;
   /** For UDP: packets have followed the first exchange, so this is a stream. */
   readonly isAssured?: boolean;
+  /** The entry is in a conntrack zone other than 0, such as one of Open vSwitch. */
+  readonly hasZone?: boolean;
   /** The time until the entry expires if it stays idle. */
   readonly secondsLeft: number;
   /** Identifies this entry to the kernel. */
   readonly key: Uint8Array;
   /**
-   * The addresses and ports of the original direction, encoded for the kernel. Unlike `key`, this
-   * also matches a later entry with the same addresses and ports.
+   * The zone, and the addresses and ports of the original direction, encoded for the kernel. Unlike
+   * `key`, this also matches a later entry with the same addresses and ports.
    */
   readonly ends: Uint8Array;
 }
@@ -119,6 +123,11 @@ const selections = {
   answered: { mask: SEEN_REPLY, status: SEEN_REPLY, has: (it: Connection) => it.isAnswered },
   unanswered: { mask: SEEN_REPLY, status: 0, has: (it: Connection) => !it.isAnswered },
   translated: { mask: DST_NAT, status: DST_NAT, has: isTranslated },
+  'unanswered, untranslated': {
+    mask: SEEN_REPLY | DST_NAT,
+    status: 0,
+    has: (it: Connection) => !it.isAnswered && !isTranslated(it),
+  },
 } as const;
 
 /** Whether DNAT has changed the connection's destination address. */
@@ -191,12 +200,18 @@ export class Conntrack {
     });
   }
 
-  /** The TCP and UDP connections that have the status `among` and that `fits` selects. */
+  /**
+   * The TCP and UDP connections that have the status `among` and that `fits` selects.
+   *
+   * @param destinations if given, entries for other addresses are skipped without being decoded
+   */
   find(
     family: IpFamily,
     among: keyof typeof selections,
-    fits: (connection: Connection, protocol: Protocol) => boolean,
+    fits: ConnectionTest,
+    destinations?: readonly string[],
   ): Promise<readonly Connection[]> {
+    const wanted = destinations && new Set(destinations.map(rawAddress));
     const { mask, status, has } = selections[among];
     const payload = Buffer.concat([
       header(family === 6 ? AF_INET6 : AF_INET),
@@ -208,6 +223,7 @@ export class Conntrack {
       const found: Connection[] = [];
       await inOwnTurn(() =>
         this.#socket.dumpInTurns(request, (message) => {
+          if (wanted?.has(destinationOf(message.payload)) === false) return;
           for (const protocol of ['tcp', 'udp'] as const) {
             const it = decodeConnection(message.payload, PROTOCOL_NUMBERS[protocol]);
             if (it !== null && has(it) && fits(it, protocol)) found.push(it);
@@ -271,7 +287,7 @@ export class Conntrack {
     const unwanted: Connection[] = [];
     const groups = sharesDump(addresses) ? [addresses] : addresses.map((it) => [it]);
     const list = (group: readonly string[]): Promise<void> => {
-      const listed = new Set(group.map((it) => Buffer.from(parseIp(it) ?? []).toString('latin1')));
+      const listed = new Set(group.map(rawAddress));
       const payload = listRequest(group, wanted);
       const request = { type: IPCTNL_MSG_CT_GET, payload, what: 'list the connections of a VIP' };
       return this.#socket.dumpInTurns(request, (message) => {
@@ -381,6 +397,11 @@ function nested(type: number, ...attributes: readonly Uint8Array[]): Buffer {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
 
+/** An address in the form that {@link destinationOf} returns. */
+function rawAddress(address: string): string {
+  return Buffer.from(parseIp(address) ?? []).toString('latin1');
+}
+
 /**
  * The entry's original destination address, as raw bytes in a Latin-1 string. This is much faster
  * than decoding the entry, so it is used to skip unwanted entries.
@@ -414,7 +435,14 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
   const answers = reply && decodeTuple(reply, protocol);
   if (!original || !to || !answers) return null;
   const id = attributes.get(CTA_ID);
-  const ends = Buffer.concat([header(bytes.readUInt8(0)), nested(CTA_TUPLE_ORIG, original)]);
+  // A deletion that names no zone looks only in zone 0. A zone that applies to just one direction
+  // is part of that direction's tuple, and so needs no attribute of its own.
+  const zone = attributes.get(CTA_ZONE);
+  const ends = Buffer.concat([
+    header(bytes.readUInt8(0)),
+    nested(CTA_TUPLE_ORIG, original),
+    ...(zone ? [attribute(CTA_ZONE, zone)] : []),
+  ]);
   // The key includes the entry's ID. Otherwise a deletion by this key could hit a newer connection
   // with the same addresses and ports.
   const key = id === undefined ? ends : Buffer.concat([ends, attribute(CTA_ID, id)]);
@@ -425,7 +453,7 @@ function decodeConnection(bytes: Buffer, protocol: number): Connection | null {
     to: to.destination,
     answers: answers.source,
     returnsTo: answers.destination,
-
+    hasZone: zone !== undefined || to.hasZone,
     state,
     key,
     ends,
@@ -445,7 +473,7 @@ function stateOf(info: Buffer | undefined): ConnectionState {
 function decodeTuple(
   bytes: Buffer,
   protocol: number,
-): { readonly source: Endpoint; readonly destination: Endpoint } | null {
+): { readonly source: Endpoint; readonly destination: Endpoint; readonly hasZone: boolean } | null {
   const tuple = decodeAttributes(bytes);
   const ip = tuple.get(CTA_TUPLE_IP);
   const ports = tuple.get(CTA_TUPLE_PROTO);
@@ -461,5 +489,6 @@ function decodeTuple(
   return {
     source: { address: formatIp(from), port: fromPort.readUInt16BE(0) },
     destination: { address: formatIp(to), port: toPort.readUInt16BE(0) },
+    hasZone: tuple.has(CTA_TUPLE_ZONE),
   };
 }

@@ -1,7 +1,7 @@
 /** Deletes conntrack entries that a missing DNAT rule has left. See untranslated-flows.ts. */
 import { ipFamily } from '../../base/ip.ts';
 import type { OpenPort } from '../../vip/responder.ts';
-import { type Connection, Conntrack, isTranslated } from './conntrack.ts';
+import { type Connection, Conntrack } from './conntrack.ts';
 
 /**
  * Opened on first use, and never closed. Closing a netfilter socket blocks the thread until any
@@ -12,25 +12,25 @@ let conntrack: Conntrack | undefined;
 
 /**
  * Deletes the TCP and UDP entries for these ports of these addresses that have neither DNAT nor a
- * reply, and returns their number. The connections that pods open from a VIP (egress) do not match,
- * because the VIP is not their original destination.
+ * reply. The connections that pods open from a VIP (egress) do not match, because the VIP is not
+ * their original destination.
+ *
+ * Returns how many of them were in zone 0, as a sign that kube-proxy's rule may still be missing.
+ * An entry in another zone is no such sign. Open vSwitch, for example, tracks a flow in its own
+ * zone before kube-proxy translates it, so a one-way flow that works creates its entry there again.
  */
 export async function endUntranslated(
   ports: ReadonlyMap<string, readonly OpenPort[]>,
 ): Promise<number> {
-  const isStuck = (connection: Connection): boolean => {
-    const { protocol, to } = connection;
-    if (isTranslated(connection)) return false;
-    return (
-      ports.get(to.address)?.some((it) => it.protocol === protocol && it.port === to.port) === true
-    );
-  };
+  const isStuck = ({ protocol, to }: Connection): boolean =>
+    ports.get(to.address)?.some((it) => it.protocol === protocol && it.port === to.port) === true;
+  const addresses = [...ports.keys()];
   conntrack ??= new Conntrack();
   let count = 0;
-  for (const family of new Set([...ports.keys()].flatMap((it) => ipFamily(it) ?? []))) {
-    const stuck = await conntrack.find(family, 'unanswered', isStuck);
+  for (const family of new Set(addresses.flatMap((it) => ipFamily(it) ?? []))) {
+    const stuck = await conntrack.find(family, 'unanswered, untranslated', isStuck, addresses);
     await conntrack.drop(stuck);
-    count += stuck.length;
+    count += stuck.filter(({ hasZone }) => !hasZone).length;
   }
   return count;
 }

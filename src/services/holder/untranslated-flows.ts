@@ -39,8 +39,8 @@ export interface UntranslatedFlowsDeps {
   /** Whether this host's service proxy is known to be kube-proxy. */
   readonly usesConntrack: () => boolean;
   /**
-   * Deletes the unanswered entries without DNAT for these ports of these VIPs, and returns their
-   * number. Absent in simulations.
+   * Deletes the unanswered entries without DNAT for these ports of these VIPs, and returns how
+   * many of them suggest that a rule is missing. Absent in simulations.
    */
   readonly endUntranslated?: (
     ports: ReadonlyMap<string, readonly ServicePort[]>,
@@ -136,7 +136,7 @@ export class UntranslatedFlows {
     else this.#watched.clear();
   }
 
-  /** Returns the number of deleted entries. */
+  /** Returns the result of `endUntranslated`, or 0 if there is nothing to sweep. */
   async #endEntries(): Promise<number> {
     const { log, usesConntrack, endUntranslated } = this.#deps;
     const ports = new Map<string, readonly ServicePort[]>();
