@@ -2,6 +2,7 @@
 import type { V1EndpointSlice, V1Service } from '@kubernetes/client-node';
 import { canonicalIp } from '../../base/ip.ts';
 import { canonicalSubnet } from '../../base/subnet.ts';
+import { hasIngressLabels } from './ingress-labels.ts';
 
 export const redirectAnnotation = 'holdfast/redirect-dead-pods';
 
@@ -43,10 +44,7 @@ export interface ServiceSummary {
   /** The `externalTrafficPolicy`; null if a proxy other than kube-proxy serves the Service. */
   readonly externalPolicy: string | null;
   readonly hasAffinity: boolean;
-  /**
-   * Whether this is a LoadBalancer Service with port 80 or 443, which suggests that its pods are an
-   * ingress controller.
-   */
+  /** Whether this is a LoadBalancer Service with port 80 or 443 and an ingress controller's labels. */
   readonly isWebEntry: boolean;
   /**
    * Whether the Service's pods are not interchangeable, so that a client that connects to one of
@@ -115,7 +113,7 @@ export function serviceSummary({ metadata = {}, spec = {}, status }: V1Service):
     isInternalClusterWide: isKubeProxy && spec.internalTrafficPolicy !== 'Local',
     externalPolicy: isKubeProxy ? (spec.externalTrafficPolicy ?? 'Cluster') : null,
     hasAffinity,
-    isWebEntry: spec.type === 'LoadBalancer' && hasWebPort,
+    isWebEntry: spec.type === 'LoadBalancer' && hasWebPort && hasIngressLabels({ metadata, spec }),
     hasDistinctPods:
       clusterIps.length === 0 || hasAffinity || spec.publishNotReadyAddresses === true,
     // Any value but "true" exempts the Service from redirects, so that a misspelled "false" still

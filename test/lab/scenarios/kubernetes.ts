@@ -140,7 +140,7 @@ export class Kubernetes {
         });
       }
       await this.api.call('POST', services, {
-        metadata: { name, labels },
+        metadata: { name, labels: { ...labels, app: name } },
         spec: {
           ipFamilyPolicy: 'RequireDualStack',
           ports: portsOf(['tcp'], SERVICE_PORT),

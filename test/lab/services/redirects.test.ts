@@ -96,12 +96,13 @@ class Client implements Disposable {
 /** An application on two nodes, and on the third a client behind a LoadBalancer Service. */
 async function deploy(
   t: TestContext,
-  clientPort = 443,
+  app = 'traefik',
 ): Promise<Readonly<Record<'live' | 'dead' | 'front', Host>> & { readonly client: Client }> {
   const [live, dead, front] = await roles();
   await setPods('web', []);
   await expose('app', [live, dead]);
-  await expose('front', [front], { ports: [{ name: 'tcp', port: clientPort }] });
+  await expose('front', [front], { ports: [{ name: 'tcp', port: 443 }] });
+  await cluster.api.call('PATCH', `${services}/front`, { metadata: { labels: { app } } });
   const ports = ['tcp', 'udp'].map((name) => ({
     name,
     protocol: name.toUpperCase(),
@@ -171,7 +172,7 @@ test('after a cable cut, a sticky session reaches its own pod again', async (t) 
 });
 
 test("a scraper never gets another pod's reply, unless its Service asks for that", async (t) => {
-  const deployed = await deploy(t, 9090);
+  const deployed = await deploy(t, 'prometheus');
   const { live, dead, front, client } = deployed;
   const annotate = (value: string | null): Promise<unknown> =>
     cluster.api.call('PATCH', `${services}/front`, {

@@ -114,9 +114,11 @@ test('what the rules do not cover is named', () => {
   for (const [{ suspects }, pattern] of cases) assert.match(suspects[0]?.problem ?? '?', pattern);
 });
 
+const traefik = { type: 'LoadBalancer', selector: { 'app.kubernetes.io/name': 'traefik' } };
+
 test('an ingress is redirected only where any replica will do', () => {
   const client = pod(1, { addresses: ['10.244.1.9'] });
-  const balancer = { type: 'LoadBalancer', clusterIPs: ['10.96.0.2'] };
+  const balancer = { ...traefik, clusterIPs: ['10.96.0.2'] };
   /** Later Services replace earlier ones of the same name. */
   const substitutes = (services: V1Service[], slices: V1EndpointSlice[]): string | undefined => {
     const map = mapOf(
@@ -161,7 +163,11 @@ test('an ingress is redirected only where any replica will do', () => {
 test('an ingress has port 80 or 443 and no StatefulSet, or else the annotation', () => {
   const isRedirected = (type: string, port: number, name: string, value?: string): boolean => {
     const annotations = { 'holdfast/redirect-dead-pods': value };
-    const front = service('front', { type, ports: [{ name: 'http', port }] }, { annotations });
+    const front = service(
+      'front',
+      { ...traefik, type, ports: [{ name: 'http', port }] },
+      { annotations },
+    );
     const client = pod(1, { addresses: ['10.244.1.9'], targetRef: { name } });
     const map = mapOf([service('web'), front], [pods, slice('front', [client])]);
     return plan(map).steered.some(({ isRedirect }) => isRedirect);
@@ -177,8 +183,34 @@ test('an ingress has port 80 or 443 and no StatefulSet, or else the annotation',
   }
 });
 
+test('of the pods behind port 80, only those of a recognized controller are redirected', () => {
+  const isRedirected = (spec: object, metadata: object): boolean => {
+    const front = service('front', { type: 'LoadBalancer', ...spec }, metadata);
+    const client = slice('front', [pod(1, { addresses: ['10.244.1.9'] })]);
+    return plan(mapOf([service('web'), front], [pods, client])).steered.some((it) => it.isRedirect);
+  };
+  const named = (names: string) => names.split(' ').map((it) => ({ 'app.kubernetes.io/name': it }));
+  const controllers = [
+    ...named('traefik rke2-traefik ingress-nginx nginx-ingress kubernetes-ingress contour kong'),
+    { app: 'envoy' },
+    { istio: 'ingressgateway' },
+    { 'gateway.networking.k8s.io/gateway-name': 'shop' },
+  ];
+  const others = [
+    ...named('prometheus prometheus-pushgateway traefik-prometheus vmagent'),
+    { app: 'prometheus', 'app.kubernetes.io/part-of': 'ingress-nginx' },
+    {},
+  ];
+  for (const labels of [...controllers, ...others]) {
+    const results = [isRedirected({}, { labels }), isRedirected({ selector: labels }, {})];
+    const expected = controllers.some((it) => it === labels);
+    assert.deepEqual(results, [expected, expected], JSON.stringify(labels));
+  }
+  assert.ok(isRedirected({}, { annotations: { 'holdfast/redirect-dead-pods': 'true' } }));
+});
+
 test('a sibling is left out of the redirect of an ingress on its node', () => {
-  const services = ['web', 'ingress'].map((name) => service(name, { type: 'LoadBalancer' }));
+  const services = ['web', 'ingress'].map((name) => service(name, traefik));
   const map = mapOf(services, [pods, slice('ingress', [pod(1, { addresses: ['10.244.1.9'] })])]);
   const { sources, except } = plan(map).steered.at(-1) ?? {};
   assert.deepEqual([sources, except], [['10.244.1.2', '10.244.1.9'], ['10.244.1.2']]);
