@@ -4,6 +4,7 @@
  */
 import { get } from 'node:http';
 import type { Millis } from '../../base/clock.ts';
+import type { IpFamily } from '../../base/ip.ts';
 
 const LOOPBACK = '127.0.0.1';
 /** On a node whose first address is IPv6, k3s and RKE2 serve the health endpoint only here. */
@@ -23,7 +24,15 @@ const MAX_BODY_CHARS = 512 * 1024;
  * Matches kube-proxy's metrics once it has written its rules for the first time. Before that, this
  * metric is 0, or is missing in the versions that label it by IP family.
  */
-const hasSynced = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(?:\{[^}]*\})? [1-9]/m;
+const lastSync = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}]*\})? [1-9]/gm;
+
+/** The families whose rules kube-proxy has written. A metric without that label stands for both. */
+function syncedFamilies(metrics: string): IpFamily[] {
+  return [...metrics.matchAll(lastSync)].flatMap(([, labels = '']): IpFamily[] => {
+    if (labels.includes('ip_family="IPv4"')) return [4];
+    return labels.includes('ip_family="IPv6"') ? [6] : [4, 6];
+  });
+}
 
 export interface HttpAnswer {
   readonly status: number;
@@ -81,12 +90,13 @@ export const httpGet: HttpGet = (host, port, path, linePrefix) =>
  * lacks that path answers 404, and so stays unhealthy.
  *
  * @param skipsMetrics whether the metrics are already known to show the rules
- * @param onMetrics learns whether the metrics are kube-proxy's, whenever they are read
+ * @param onMetrics learns whether the metrics are kube-proxy's, and which IP families have their
+ *   rules, whenever they are read
  */
 export async function probeProxy(
   get: HttpGet,
   skipsMetrics: boolean,
-  onMetrics?: (isKubeProxy: boolean) => void,
+  onMetrics?: (isKubeProxy: boolean, synced: readonly IpFamily[]) => void,
 ): Promise<'absent' | 'starting' | 'ready'> {
   const answer = await getLocal(get, HEALTH_PORT, '/healthz');
   if (answer === null) return 'absent';
@@ -96,8 +106,9 @@ export async function probeProxy(
   if (skipsMetrics) return 'ready';
   const metrics = (await getLocal(get, METRICS_PORT, '/metrics', metricPrefix))?.body ?? '';
   const isKubeProxy = metrics.includes(metricPrefix);
-  onMetrics?.(isKubeProxy);
-  return isKubeProxy && !hasSynced.test(metrics) ? 'starting' : 'ready';
+  const synced = syncedFamilies(metrics);
+  onMetrics?.(isKubeProxy, synced);
+  return isKubeProxy && synced.length === 0 ? 'starting' : 'ready';
 }
 
 /**

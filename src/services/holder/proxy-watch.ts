@@ -11,12 +11,12 @@
  * Nothing is probed unless the cluster is connected to Kubernetes and has addresses for Services.
  */
 import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts';
-import { ipFamily } from '../../base/ip.ts';
+import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { hostOf } from '../../cluster/assign.ts';
 import { faultOf, hasSeenProxy, type ProxyHealth } from '../../cluster/grants/forwarding.ts';
 import { type ClusterState, emptyState, memberById } from '../../cluster/state/state.ts';
-import { hasVipServices } from '../../cluster/state/vip-services.ts';
+import { hasVipServices, vipsWithServices } from '../../cluster/state/vip-services.ts';
 import { MAX_REFUSALS, type ProxyReport } from '../../raft/message.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { type HttpGet, hasLeftIpvsMode, probeLocalEndpoints, probeProxy } from './proxy-probes.ts';
@@ -76,6 +76,10 @@ interface Evidence {
    */
   servesPorts: boolean;
   isKubeProxy?: boolean;
+  /** The families whose rules kube-proxy has written. The rules outlast a restart of kube-proxy. */
+  readonly syncedFamilies: Set<IpFamily>;
+  /** The VIPs of the other family, if kube-proxy serves some VIPs but not these. */
+  withoutRules: readonly string[];
   /** When the metrics, which show `isKubeProxy`, were last read. */
   metricsReadAt: Millis;
   /** What kube-proxy last said of its mode. It is asked only while `needsMode` is set. */
@@ -122,6 +126,8 @@ export class ProxyWatch {
       report: { health: 'pending', unserved: [] },
       checks: new Map(),
       servesPorts: false,
+      syncedFamilies: new Set(),
+      withoutRules: [],
       metricsReadAt: 0,
       hasLeftIpvsMode: false,
       needsMode: false,
@@ -206,19 +212,45 @@ export class ProxyWatch {
     // metrics reachable. So missing metrics are looked for again, even if the proxy stays ready.
     const now = this.#deps.clock.now();
     const isKnown = evidence.isKubeProxy === true || now - evidence.metricsReadAt < RECHECK_MS;
-    const seen = await probeProxy(get, before === 'ready' && isKnown, (isKubeProxy) => {
+    const skipsMetrics =
+      before === 'ready' && isKnown && this.#vipsByRules(evidence).withoutRules === undefined;
+    const seen = await probeProxy(get, skipsMetrics, (isKubeProxy, synced) => {
       evidence.isKubeProxy = isKubeProxy;
       evidence.metricsReadAt = now;
+      for (const family of synced) evidence.syncedFamilies.add(family);
     });
     if (evidence.isKubeProxy) evidence.kind = 'kube-proxy';
     else evidence.kind = this.#deps.hasInterface?.(ciliumInterface) ? 'cilium' : 'unknown';
     evidence.whyUnreadable =
       evidence.kind === 'cilium' ? this.#deps.whyCiliumIsUnreadable?.() : undefined;
+    const { withRules, withoutRules = [] } = this.#vipsByRules(evidence);
+    const servesNoVip = withRules === undefined && withoutRules.length > 0;
+    evidence.withoutRules = servesNoVip ? [] : withoutRules;
     const hasRules = before === 'ready' || before === 'failing';
-    const health = seen !== 'ready' && hasRules ? 'failing' : seen;
+    let health: ProxyHealth = seen !== 'ready' && hasRules ? 'failing' : seen;
+    if (servesNoVip) health = seen === 'ready' ? 'starting' : seen;
     if (health === before) return;
     evidence.report = { ...evidence.report, health };
     this.#deps.log[health === 'failing' ? 'warn' : 'info']('services.proxy-health', { health });
+  }
+
+  /**
+   * kube-proxy writes the rules of each IP family separately. Its IPv4 half may fail, while its IPv6
+   * half succeeds because it has nothing to write. So if only one family has synchronized, this
+   * divides the VIPs into those of that family and the others. Otherwise both lists are absent.
+   */
+  #vipsByRules({ isKubeProxy, syncedFamilies }: Evidence): {
+    readonly withRules?: readonly string[];
+    readonly withoutRules?: readonly string[];
+  } {
+    if (!isKubeProxy || syncedFamilies.size !== 1) return {};
+    const vips = [
+      ...(this.#state.services?.allocations.keys() ?? []),
+      ...vipsWithServices(this.#state).map(({ address }) => address),
+    ];
+    return Object.groupBy(vips, (vip) =>
+      syncedFamilies.has(vip.includes(':') ? 6 : 4) ? 'withRules' : 'withoutRules',
+    );
   }
 
   async #probeMode(evidence: Evidence, get: HttpGet): Promise<void> {
@@ -269,9 +301,10 @@ export class ProxyWatch {
     } else if (!isDown && !evidence.servesPorts) {
       for (const check of all) check.misses = 0;
     }
-    const unserved = [...evidence.checks]
-      .filter(([, { misses }]) => misses >= MISSES_TO_REPORT)
-      .map(([address]) => address);
+    const withoutEndpoint = all.filter(({ misses }) => misses >= MISSES_TO_REPORT);
+    const unserved = [
+      ...new Set([...withoutEndpoint.map(({ vip }) => vip), ...evidence.withoutRules]),
+    ];
     evidence.report = { ...evidence.report, unserved: unserved.slice(0, MAX_REFUSALS) };
   }
 

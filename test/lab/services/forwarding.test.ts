@@ -1,6 +1,6 @@
 /** Placement of Service VIPs with a real API server and a real kube-proxy on each host. */
 import assert from 'node:assert/strict';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { DoctorDocument } from '../../../src/cli/doctor/check.ts';
@@ -44,7 +44,12 @@ before(async () => {
 after(() => lab?.close());
 
 /** The conntrack flags keep it from changing settings that all namespaces share. */
-function startProxy(host: Host, nodeName = host.name, kubeconfig = api.kubeconfig): void {
+function startProxy(
+  host: Host,
+  nodeName = host.name,
+  kubeconfig = api.kubeconfig,
+  env: Readonly<Record<string, string>> = {},
+): void {
   const argv = [
     binary('kube-proxy'),
     `--kubeconfig=${kubeconfig}`,
@@ -57,7 +62,7 @@ function startProxy(host: Host, nodeName = host.name, kubeconfig = api.kubeconfi
     '--conntrack-tcp-timeout-close-wait=0',
     '--oom-score-adj=0',
   ];
-  proxies.set(host, host.spawn(argv, { log: 'kube-proxy' }));
+  proxies.set(host, host.spawn(argv, { log: 'kube-proxy', env }));
 }
 
 function endpointsOn(...hosts: Host[]): object[] {
@@ -147,6 +152,28 @@ test('a node without kube-proxy gets no VIP', async () => {
   assert.deepEqual((await served()).sort(), ['n1', 'n1', 'n2', 'n2']);
   await untilHealthy(lab.hosts);
   assert.deepEqual([await doctor(n1), await doctor(n3)], ['ok', 'warn']);
+});
+
+test('nor does a node whose kube-proxy can write only its IPv6 rules', async () => {
+  const directory = join(n3.directory, 'broken');
+  mkdirSync(directory);
+  const nft = `#!/bin/sh
+    PATH=\${PATH#*:}
+    case "$*" in *'-f -') ;; *) exec nft "$@";; esac
+    rules=$(cat)
+    case "$rules" in *'add rule ip kube-proxy'*) exit 1;; esac
+    printf '%s\\n' "$rules" | nft "$@"`;
+  writeFileSync(join(directory, 'nft'), nft, { mode: 0o755 });
+  startProxy(n3, n3.name, api.kubeconfig, { PATH: `${directory}:${process.env.PATH}` });
+  const hasIpv6Rules = async (): Promise<boolean> => {
+    const { stdout } = await n3.exec(['curl', '--noproxy', '*', 'http://127.0.0.1:10249/metrics']);
+    return /rules_last_timestamp_seconds\{ip_family="IPv6"\} [1-9]/.test(stdout);
+  };
+  await until(hasIpv6Rules, { everyMs: 250, what: 'the IPv6 rules' });
+  await lasting(5_000);
+  assert.equal((await askStatus(n3)).services?.proxy, 'starting');
+  proxies.get(n3)?.signalGroup('SIGKILL');
+  await untilProxy(n3, 'absent');
 });
 
 test('nor does a node whose kube-proxy reports 200 before it has synchronized', async () => {

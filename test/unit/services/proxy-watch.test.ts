@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
-import { noServices } from '../../../src/cluster/state/services.ts';
+import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import { type ProxyFacts, proxyAlarms } from '../../../src/services/holder/proxy-alarms.ts';
 import {
@@ -31,7 +31,9 @@ const metrics = (line: string): HttpAnswer => ({
 });
 const lastSync = 'kubeproxy_sync_proxy_rules_last_timestamp_seconds';
 const unsynced = metrics('');
-const synced = metrics(`${lastSync}{ip_family="IPv4"} 1.7e+09`);
+const syncedFor = (...families: number[]): HttpAnswer =>
+  metrics(families.map((it) => `${lastSync}{ip_family="IPv${it}"} 1.7e+09`).join('\n'));
+const synced = syncedFor(4);
 
 /** @param ports by VIP, the health check ports of the Services with an endpoint on this node */
 function connected(ports: Record<string, number> = {}, proxySeenBy = ''): ClusterState {
@@ -185,6 +187,43 @@ test('metrics that appear without a visible restart identify kube-proxy', async 
   node.answers.set(metricsPort, synced);
   await node.rounds(15);
   assert.equal(node.watch.kind(), 'kube-proxy');
+});
+
+function nodeWithVips(addresses: readonly string[], answer: HttpAnswer): Node {
+  const allocations = new Map(addresses.map((it) => [it, {} as Allocation]));
+  const node = new Node({ ...connected(), services: { ...noServices, allocations } });
+  node.answers.set(healthPort, healthy).set(metricsPort, answer);
+  return node;
+}
+
+test('a VIP needs the rules of its own family', async () => {
+  const vip6 = 'fd00::200';
+  for (const [vips, answer, health, unserved] of [
+    [[vip], syncedFor(6), 'starting', []],
+    [[vip, vip6], syncedFor(6), 'ready', [vip]],
+    [[vip, vip6], syncedFor(4), 'ready', [vip6]],
+    [[vip], syncedFor(4), 'ready', []],
+    [[], syncedFor(6), 'ready', []],
+    [[vip, vip6], metrics(`${lastSync} 1.7e+09`), 'ready', []],
+  ] as const) {
+    const node = nodeWithVips(vips, answer);
+    await node.rounds(2);
+    assert.deepEqual(node.watch.report(), { health, unserved }, `${vips} ${answer.body}`);
+    node.answers.set(metricsPort, syncedFor(4, 6));
+    await node.rounds(1);
+    assert.deepEqual(node.watch.report(), { health: 'ready', unserved: [] });
+  }
+});
+
+test('a restarted kube-proxy may write its families in any order', async () => {
+  const node = nodeWithVips([vip], syncedFor(4));
+  await node.rounds(3);
+  assert.equal(node.requests.filter((it) => it.endsWith(`:${metricsPort}`)).length, 1);
+  node.answers.set(healthPort, null);
+  await node.rounds(1);
+  node.answers.set(healthPort, healthy).set(metricsPort, syncedFor(6));
+  await node.rounds(1);
+  assert.equal(node.watch.report()?.health, 'ready');
 });
 
 test('/livez decides if /healthz fails, provided that the proxy has it', async () => {
