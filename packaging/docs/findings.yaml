@@ -168,6 +168,8 @@ pool-exhausted: >-
   Yes. Services keep the addresses that they have. The next Service that needs this pool stays pending.
 pool-deleted: >-
   Yes. The Services keep their addresses until you release the pool.
+address-retained: >-
+  Yes. The Services keep their addresses and are served, until you release them.
 resource-refused: >-
   Yes. The previous version, if there is one, stays in effect. Only your change is missing.
 controller-failing: >-

@@ -44,6 +44,13 @@ export const serviceCodes = {
     meaning: 'An AddressPool was deleted while its addresses are in use.',
     remedy: anywhere('create it again, or run `holdfast pool release {subject}`'),
   },
+  'address-retained': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning:
+      'After an edit of a pool or of labels, Services keep addresses that it no longer offers.',
+    remedy: anywhere('undo the edit, or renumber with `holdfast pool release {subject}`'),
+  },
   'resource-refused': {
     severity: 'degraded',
     scope: 'cluster',

@@ -4,6 +4,7 @@ import type { Finding } from './finding.ts';
 
 /** The remedies of these findings change the cluster's state. */
 const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
+  'address-retained',
   'ca-expiring',
   'certificate-expiring',
   'cordon-keeps-vips',

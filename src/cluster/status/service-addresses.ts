@@ -27,8 +27,7 @@ export function addressAdvice(status: ServicesStatus | undefined): Detection[] {
     ...(status?.pools ?? []).flatMap(({ name, deleted, retained }): Detection[] => {
       if (deleted || retained === undefined) return [];
       const message = `the pool ${name} no longer offers ${abridged(retained.first)}`;
-      const remedy = `undo the edit, or renumber with \`holdfast pool release ${name}\``;
-      return [{ code: 'pool-deleted', subject: name, message, remedy }];
+      return [{ code: 'address-retained', subject: name, message }];
     }),
   ];
 }
