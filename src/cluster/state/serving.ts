@@ -94,7 +94,7 @@ export const reasons: Readonly<Record<ServingState, string>> = {
   'path-untested': 'the path from the holder has not passed the link self-test yet',
   'path-blocked': 'the path from the holder is blocked',
   'proxy-not-synced': 'its service proxy is not running or has not synchronized',
-  unserved: 'its service proxy has no local endpoint',
+  unserved: 'its service proxy has no local endpoint or no rules',
   'proxy-failing': 'its service proxy has stopped or is unhealthy',
   'node-not-ready': 'its Node is not ready',
   avoided: 'its service proxy or its Node is not ready',
