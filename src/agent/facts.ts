@@ -56,6 +56,7 @@ export interface FactSources {
   readonly reversePath?: NonNullable<LocalFacts['serviceVips']>['reversePath'];
   readonly returnPath?: NonNullable<LocalFacts['serviceVips']>['returnPath'];
   readonly proxyWatch?: Pick<ProxyWatch, 'report'>;
+  readonly admitsAllPorts?: boolean;
   readonly serviceProxy?: () => ServiceProxy;
   readonly bgpSessions?: () => readonly BgpSessionStatus[];
   readonly announcements: Readonly<AnnouncementCounts>;
@@ -108,6 +109,7 @@ export interface LocalSources
     | 'unreached'
     | 'serviceVips'
     | 'proxyWatch'
+    | 'admitsAllPorts'
     | 'serviceProxy'
     | 'reversePath'
     | 'returnPath'
@@ -158,6 +160,7 @@ export function localFacts(
       answeringMac: (address) => from.serviceVips?.answeringMac(address) ?? null,
       proxy: from.proxyWatch?.report()?.health,
       serviceProxy: from.serviceProxy,
+      admitsAllPorts: from.admitsAllPorts,
       reversePath: from.reversePath,
       returnPath: from.returnPath,
     },

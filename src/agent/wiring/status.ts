@@ -65,6 +65,7 @@ export function wireSources(c: Components): FactSources {
     bgpSessions: () => c.routing.sessions(),
     serviceVips: c.member.serviceVips,
     proxyWatch: c.member.proxyWatch,
+    admitsAllPorts: c.deps.config.filterServicePorts === false,
     serviceProxy: () => ({
       kind: c.member.proxyWatch.kind() ?? 'unknown',
       hasCilium: interfaceIndex(ciliumInterface) !== 0,

@@ -281,6 +281,8 @@ export interface ServicesStatus {
   }[];
   /** This host's service proxy; absent unless the host is a node of a connected cluster. */
   readonly proxy?: ProxyHealth;
+  /** This host has `filterServicePorts: false`. */
+  readonly admitsAllPorts?: true;
   /** Which service proxy this host runs. Absent if that is not known. */
   readonly serviceProxy?: ServiceProxy;
   /** Held VIPs that answer probes on no member, despite a ready endpoint. Absent if none. */

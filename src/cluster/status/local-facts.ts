@@ -110,6 +110,7 @@ export interface LocalFacts {
     readonly isSilent?: (address: string, id: NodeId) => boolean;
     readonly spreadCounts?: () => NonNullable<ServicesStatus['spread']>['here'];
     readonly proxy?: ServicesStatus['proxy'];
+    readonly admitsAllPorts?: boolean | undefined;
     readonly serviceProxy?: (() => ServiceProxy) | undefined;
     readonly reversePath?: (() => NonNullable<ServicesStatus['reversePath']>) | undefined;
     readonly returnPath?: (() => NonNullable<ServicesStatus['returnPath']>) | undefined;

@@ -43,6 +43,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     held = [],
     problems = [],
     proxy,
+    admitsAllPorts,
     reversePath,
     returnPath,
   } = facts.local.serviceVips ?? {};
@@ -115,6 +116,7 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
     ...(reversePath && { reversePath: reversePath() }),
     ...(returnPath && { returnPath: returnPath() }),
     ...(proxy && isNode && { proxy }),
+    ...(admitsAllPorts && { admitsAllPorts }),
     ...(serviceProxy && serviceProxy.kind !== 'unknown' && { serviceProxy }),
     vips: [...unheld, ...dropped, ...unknown, ...idle, ...standby, ...served, ...unannounced]
       .slice(0, limit)

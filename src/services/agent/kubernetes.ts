@@ -44,6 +44,7 @@ import { type Change, type ControllerConfig, startingReport } from '../controlle
 import { ControllerProcess } from './controller-process.ts';
 import { DeadNodes, type DeadNodesDeps } from './dead-nodes.ts';
 import { Invitation, type InvitationDeps } from './invitation.ts';
+import { PortFilters } from './port-filters.ts';
 import { KubernetesResources } from './resources.ts';
 import { hashToken, TokenStore, type TokenStoreDeps } from './token-store.ts';
 import { VipWatch, type VipWatchDeps } from './vip-watch.ts';
@@ -90,6 +91,7 @@ export class Kubernetes implements KubernetesOperations {
   readonly #invitation: Invitation;
   readonly #vipWatch: VipWatch;
   readonly #resources: KubernetesResources;
+  readonly #portFilters: PortFilters;
   #controller: { readonly tenure: string; readonly process: ControllerProcess } | null = null;
   /** Writes run one at a time, so that each builds on the state that the last one left. */
   readonly #write = serial();
@@ -103,6 +105,7 @@ export class Kubernetes implements KubernetesOperations {
     this.#resources = new KubernetesResources(deps, () => this.#schedule());
     this.#vipWatch = new VipWatch(deps, () => this.#schedule());
     this.#invitation = new Invitation(deps);
+    this.#portFilters = new PortFilters(deps);
     this.deadNodes = new DeadNodes(deps, {
       hasApi: () => this.#controller?.process.report.server != null,
       onChange: () => this.#schedule(),
@@ -167,11 +170,13 @@ export class Kubernetes implements KubernetesOperations {
       ...first('spread-not-applied', 'SpreadNotApplied'),
       ...first('service-not-adopted', 'AddressUnverified'),
       ...this.#otherBalancerAlarms(),
-      ...closedPorts.map(({ service, ports }) => ({
-        code: 'service-ports-closed' as const,
-        subject: service,
-        message: `Service ${service} ${closedPortsText(ports)}`,
-      })),
+      ...closedPorts
+        .filter(() => this.#portFilters.isAnyOn())
+        .map(({ service, ports }) => ({
+          code: 'service-ports-closed' as const,
+          subject: service,
+          message: `Service ${service} ${closedPortsText(ports)}`,
+        })),
       ...ambiguousMembers.map(({ member, nodes }) => ({
         code: 'node-ambiguous' as const,
         subject: member,

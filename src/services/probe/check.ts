@@ -49,6 +49,7 @@ export interface VipEvidence {
   /** What the holder reports about itself; null if it did not answer. */
   readonly host: {
     readonly proxy: string | undefined;
+    readonly admitsAllPorts?: boolean;
     readonly serviceProxy?: ServiceProxy;
     /** The name of the VIP's state on the holder. */
     readonly state?: string;
@@ -176,7 +177,8 @@ function poolStep({ state, description, vips }: Evidence): StepResult {
 
 function addressStep({ key, description, vips }: Evidence): StepResult {
   const { problem = null, isManaged = true, excessPorts } = description ?? {};
-  if (excessPorts !== undefined && problem?.reason === 'InvalidRequest') {
+  const areAllOpen = vips.length > 0 && vips.every(({ host }) => host?.admitsAllPorts);
+  if (excessPorts !== undefined && problem?.reason === 'InvalidRequest' && !areAllOpen) {
     const what = vips.length > 0 ? closedPortsText(excessPorts) : 'has too many ports';
     return fail(`the Service ${what}`, tooManyPortsRemedy);
   }

@@ -140,13 +140,14 @@ function repeated<T>(items: readonly T[], length: number): T[] {
  * shortened and made printable.
  */
 function hostFacts(
-  { proxy, serviceProxy, reversePath, returnPath, vips }: ServicesStatus,
+  { proxy, serviceProxy, admitsAllPorts, reversePath, returnPath, vips }: ServicesStatus,
   { address, pool }: Allocation,
 ): VipEvidence['host'] {
   const text = (value: unknown): string => printable(String(value), MAX_TEXT_CHARS);
   const own = Array.isArray(vips) ? vips.find((it) => it?.address === address) : undefined;
   const known = {
     proxy,
+    ...(admitsAllPorts === true && { admitsAllPorts }),
     ...(serviceProxy && { serviceProxy }),
     ...(own?.holderState && { state: text(own.holderState) }),
   };
