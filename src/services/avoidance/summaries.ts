@@ -44,7 +44,9 @@ export interface ServiceSummary {
   /** The `externalTrafficPolicy`; null if a proxy other than kube-proxy serves the Service. */
   readonly externalPolicy: string | null;
   readonly hasAffinity: boolean;
-  /** Whether this is a LoadBalancer Service with port 80 or 443 and an ingress controller's labels. */
+  /**
+   * Whether this is a LoadBalancer Service with port 80 or 443 and an ingress controller's labels.
+   */
   readonly isWebEntry: boolean;
   /**
    * Whether the Service's pods are not interchangeable, so that a client that connects to one of

@@ -235,9 +235,9 @@ export class ProxyWatch {
   }
 
   /**
-   * kube-proxy writes the rules of each IP family separately. Its IPv4 half may fail, while its IPv6
-   * half succeeds because it has nothing to write. So if only one family has synchronized, this
-   * divides the VIPs into those of that family and the others. Otherwise both lists are absent.
+   * kube-proxy writes the rules of each IP family separately. Its IPv4 half may fail, while its
+   * IPv6 half succeeds because it has nothing to write. So if only one family has synchronized,
+   * this divides the VIPs into those of that family and the others. Otherwise it returns no list.
    */
   #vipsByRules({ isKubeProxy, syncedFamilies }: Evidence): {
     readonly withRules?: readonly string[];
