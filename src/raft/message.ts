@@ -79,13 +79,11 @@ export interface HistoryReport {
   /**
    * Whether the member rejects the {@link DivergenceNotice} of the leader that gets this report. It
    * does so if too few members support that leader, whose own log may then be the restored one.
-   * Version 0.10.0 accepts every notice, and does not send this field.
    */
   readonly disputes?: boolean;
 }
 
 interface Reply extends Envelope {
-  /** Absent if the sender's version is older than 0.10.0. */
   readonly history?: HistoryReport;
 }
 
@@ -272,8 +270,7 @@ export interface DivergenceNotice extends Envelope {
   /**
    * The members that support the sending leader: the leader itself, and those that can vote for no
    * other leader. The receiver accepts the notice only if they outnumber the remaining voters,
-   * because the sender may itself be the one whose disk was restored. Version 0.10.0 does not send
-   * this field.
+   * because the sender may itself be the one whose disk was restored.
    */
   readonly backers?: readonly NodeId[];
 }

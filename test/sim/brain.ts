@@ -215,7 +215,7 @@ export class NodeBrain implements Brain, Transport {
   }
 
   receive(message: Message): void {
-    this.#node.receive(this.#inOwnVersion(message));
+    this.#node.receive(message);
     if (this.divergedIds().length > 0) this.#around.diverged('reported');
   }
 
@@ -255,20 +255,11 @@ export class NodeBrain implements Brain, Transport {
 
   send(message: Message): void {
     if (message.type === 'divergence') this.#around.diverged('reported');
-    const isUnbacked = this.#options.unbackedIds?.includes(this.#around.id);
-    this.#around.send(isUnbacked ? withoutBackers(message) : this.#inOwnVersion(message));
+    this.#around.send(message);
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
     this.#peers = new Set(peers.map((peer) => peer.id));
-  }
-
-  #inOwnVersion(message: Message): Message {
-    if (!this.#options.olderIds?.includes(this.#around.id)) return message;
-    const older = { ...message };
-    Reflect.deleteProperty(older, 'history');
-    Reflect.deleteProperty(older, 'prevChecksums');
-    return older;
   }
 
   /** An uncaught error in a promise continuation ends the process, as in Node. */
@@ -380,13 +371,6 @@ export class NodeBrain implements Brain, Transport {
     if (priority === 0) return index;
     return this.#propose({ type: 'set-member', id, priority, address: null, draining: null });
   }
-}
-
-function withoutBackers(message: Message): Message {
-  if (message.type === 'divergence') return { ...message, backers: [] };
-  if (!('history' in message) || message.history === undefined) return message;
-  const { disputes: _, ...history } = message.history;
-  return { ...message, history };
 }
 
 function facts(id: NodeId): Pick<Member, 'id' | 'name' | 'address' | 'publicKeyHash'> {

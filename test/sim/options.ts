@@ -140,10 +140,6 @@ export interface Options {
   readonly hasStandby: boolean;
   /** Null for the default, which few runs last long enough to reach. */
   readonly repairDelayMs: Millis | null;
-  /** Members that neither send nor read what the comparison of histories adds to messages. */
-  readonly olderIds?: readonly string[];
-  /** Members whose notices and reports are those of 0.10.0. */
-  readonly unbackedIds?: readonly string[];
   readonly speakerIds?: readonly string[];
 }
 

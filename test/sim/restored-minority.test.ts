@@ -2,13 +2,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { macOf, VIP } from './kernel.ts';
-import type { Options } from './options.ts';
 import { rulesOfOneQuorum } from './rollback.ts';
 import { Script, speakers } from './script.ts';
 
 /** The backup of n1 has n2 as a learner, and lacks n3. */
-async function grownToThree(options: Partial<Options> = {}): Promise<Script> {
-  const script = new Script(['n1'], options);
+async function grownToThree(): Promise<Script> {
+  const script = new Script(['n1']);
   await script.run(2_000);
   await script.admit('n2');
   await script.backUp('n1');
@@ -59,12 +58,10 @@ function hasReloaded({ world }: Script): boolean {
 }
 
 test('a restored sole voter that boots first stays out', async () => {
-  for (const unbackedIds of [[], ['n1'], ['n2', 'n3']]) {
-    const script = await grownToThree({ unbackedIds });
-    await restoreFirst(script, ['n1'], ['n2', 'n3']);
-    await assertOut(script, 'n1');
-    assert.equal(hasReloaded(script), false);
-  }
+  const script = await grownToThree();
+  await restoreFirst(script, ['n1'], ['n2', 'n3']);
+  await assertOut(script, 'n1');
+  assert.equal(hasReloaded(script), false);
 });
 
 test('a restored sole voter stays out when it meets a leader, whatever their terms', async () => {
@@ -150,13 +147,12 @@ test('speakers wait for voters that are gone, and follow once others have joined
   await assertOut(script);
 });
 
-test('speakers heal under voters that were all restored to 0.10.0', async () => {
+test('speakers heal under voters that were all restored', async () => {
   for (const voters of [['n1'], ['n1', 'n2', 'n3']]) {
-    const script = new Script(voters, { unbackedIds: voters });
+    const script = new Script(voters);
     await script.backUp(...voters);
     await script.write(5);
     await script.restore(...voters);
-    assert.equal(hasReloaded(script), voters.length === 1);
     await assertOut(script);
   }
 });

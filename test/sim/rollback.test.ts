@@ -5,7 +5,7 @@ import { newestLeader } from './host.ts';
 import { LogImage } from './log-image.ts';
 import { FIRST_ROLLBACK_SEED } from './options.ts';
 import { rulesOfDurableDisks, timing } from './rollback.ts';
-import { Script, speakers, vips } from './script.ts';
+import { Script, speakers } from './script.ts';
 import { allocate, calmOptions, snapshotWithSpeakers } from './scripted.ts';
 import { simulate } from './simulation.ts';
 
@@ -118,19 +118,6 @@ test('two voters with different histories elect neither, and say why', async () 
   await script.run(5_000);
   assert.equal(newestLeader([...script.cluster.hosts.values()]), undefined);
   assert.ok(['n1', 'n3'].some((id) => script.host(id).divergedIds().length === 1));
-});
-
-test('under an older leader, a diverged speaker holds no VIP and causes no flood', async () => {
-  const script = new Script(['n1'], { olderIds: ['n1'] });
-  await script.backUp('n1');
-  await script.write(5);
-  await script.restore('n1');
-  await script.write(10);
-  script.delivered.length = 0;
-  await script.run(5_000);
-  const count = (type: string): number => script.delivered.filter((it) => it.type === type).length;
-  assert.ok(count('append') <= count('heartbeat') + speakers.length);
-  for (const vip of vips) assert.deepEqual(script.cluster.services.holders(vip), ['n1']);
 });
 
 test('a leader sends no notice to a member that it has admitted during the confirmation', async () => {

@@ -92,7 +92,6 @@ export class RollbackRun {
       keepsVips: false,
       net: this.#rollsBack ? { ...net, tailMs: 100 } : net,
       compactAfterEntries: pick(random, [8, 30, 200, 4_096]),
-      olderIds: ids.filter(() => !this.#rollsBack && random() < 0.25),
     };
     const snapshot = snapshotWithSpeakers(ids.slice(0, nodes), ids.slice(nodes), this.#options);
     this.#cluster = startCluster(world, this.#options, snapshot, spares);

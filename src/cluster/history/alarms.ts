@@ -106,7 +106,8 @@ function ownAlarm({ view, name, isChartPod = false }: HistoryFacts): Detection {
     subject: name,
     isShared: true,
     message: `the Raft log of ${name} does not match the leader's, ${cause}: it gets no new VIP`,
-    remedy: 'if this lasts, upgrade the voters to 0.10.0 or later',
+    remedy:
+      'if this lasts, run `holdfast status` on a voter, which names the member that must join again',
   };
 }
 

@@ -22,25 +22,11 @@ import type { ClusterState } from '../state/state.ts';
  * other.
  */
 const DISPUTE_MS: Millis = 3_000;
-/**
- * A notice from a leader that runs Holdfast 0.10.0 lists no backers. A speaker that knows several
- * voters obeys such a notice only once it has followed no other leader for this long. That is
- * enough time for the other voters to elect one, if they are running.
- */
-const PATIENCE_MS: Millis = 5_000;
 
 export interface Claim {
   readonly from: NodeId;
-  /**
-   * The members that support the sender (see `PeerHistories.backers`). Empty if the sender runs
-   * 0.10.0.
-   */
+  /** The members that support the sender (see `PeerHistories.backers`). */
   readonly backers: readonly NodeId[];
-  /**
-   * Whether the member can recover if it obeys this notice and the notice proves wrong. A speaker
-   * can, because it only reloads its log, and does so again on the rightful leader's notice.
-   */
-  readonly isReversible: boolean;
 }
 
 /** A part of the member's `ClusterView`. */
@@ -53,38 +39,27 @@ interface Receiver {
 }
 
 interface Dispute {
-  /**
-   * When the dispute began or, if that is later, when a notice last found this member following
-   * another leader.
-   */
-  readonly since: Millis;
   readonly lastAt: Millis;
   readonly isMinority: boolean;
-  isOpen: boolean;
 }
 
 export class Disputes {
   readonly #byLeader = new Map<NodeId, Dispute>();
 
   /** Whether the member must obey. If not, it disputes the sender's leadership for a while. */
-  accepts({ from, backers, isReversible }: Claim, view: Receiver): boolean {
+  accepts({ from, backers }: Claim, view: Receiver): boolean {
     const { state, role, quorum, leader, atMs: now } = view;
     const voters = state.members.filter(votes);
     const others = voters.filter(({ id }) => !backers.includes(id));
     const followsAnother = quorum && role !== 'leader' && leader !== from;
-    const since = followsAnother ? now : (this.#byLeader.get(from)?.since ?? now);
-    const isBacked =
-      backers.length > 0
-        ? backers.length > others.length
-        : voters.length === 1 || (isReversible && now - since >= PATIENCE_MS);
-    if (isBacked && !followsAnother) return true;
-    const isMinority = Math.max(backers.length, 1) <= voters.length / 2;
-    this.#byLeader.set(from, { since, lastAt: now, isMinority, isOpen: true });
+    if (backers.length > others.length && !followsAnother) return true;
+    const isMinority = backers.length <= voters.length / 2;
+    this.#byLeader.set(from, { lastAt: now, isMinority });
     return false;
   }
 
   has(id: NodeId): boolean {
-    return this.#byLeader.get(id)?.isOpen === true;
+    return this.#byLeader.has(id);
   }
 
   /**
@@ -93,21 +68,17 @@ export class Disputes {
    * one's backers include a quorum of the voters that it knows itself.
    */
   isMinority(id: NodeId): boolean {
-    return this.has(id) && this.#byLeader.get(id)?.isMinority === true;
+    return this.#byLeader.get(id)?.isMinority === true;
   }
 
   leaderIds(): NodeId[] {
-    return [...this.#byLeader.keys()].filter((id) => this.has(id));
+    return [...this.#byLeader.keys()];
   }
 
-  /**
-   * Ends the disputes whose notices have stopped. Their records are kept a little longer, so that a
-   * short pause in the notices does not restart the wait for another leader.
-   */
+  /** Ends the disputes whose notices have stopped. */
   expire(now: Millis): void {
     for (const [id, dispute] of this.#byLeader) {
-      dispute.isOpen = now - dispute.lastAt < DISPUTE_MS;
-      if (now - dispute.lastAt >= PATIENCE_MS) this.#byLeader.delete(id);
+      if (now - dispute.lastAt >= DISPUTE_MS) this.#byLeader.delete(id);
     }
   }
 

@@ -131,7 +131,7 @@ export class HistoryCheck {
     const { own } = this;
     const view = this.#deps.view();
     const { index } = report.position;
-    if (!own.disputes.accepts({ from, backers, isReversible: own.isSpeaker }, view)) {
+    if (!own.disputes.accepts({ from, backers }, view)) {
       // This member does not obey the notice. It may itself be a leader, in the same term as the
       // sender. If neither side outnumbers the other, both would then lead for ever, because only a
       // higher term ends a leadership. So this member steps down.

@@ -168,8 +168,8 @@ export class OwnHistory {
   }
 
   /**
-   * Drops an append that contradicts this log, without a reply. If the member sent a rejection, a
-   * leader of a release before 0.10.0 would repeat the same append at once, in an endless loop.
+   * Drops an append that contradicts this log, without a reply. The leader learns of the
+   * contradiction from the report in the next heartbeat's reply.
    */
   #admitAppend(append: Append, now: Millis): Append | null {
     if (this.#isIncomplete) return null;

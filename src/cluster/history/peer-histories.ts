@@ -48,17 +48,8 @@ export class PeerHistories {
   readonly #deps: PeerHistoriesDeps;
   /** The members with another history, each with the time of the last report that showed it. */
   readonly #diverged = new Map<NodeId, DivergedPeer & { readonly at: Millis }>();
-  /**
-   * The members that have sent a report of their log, which shows that their release is new enough
-   * to compare histories.
-   */
+  /** The members that have sent a report of their log. */
   readonly #reporting = new Set<NodeId>();
-  /**
-   * The members with another history to which this leader sends no notice, because no other member
-   * supports this leader. They run Holdfast 0.10.0, which leaves Raft on any notice, even if the
-   * leader is the host that was rolled back.
-   */
-  readonly #spared = new Set<NodeId>();
   #unconfirmed = new Map<NodeId, HistoryReport>();
   #isConfirming = false;
 
@@ -73,7 +64,6 @@ export class PeerHistories {
     const isMember = memberById(view.state, from) !== undefined;
     if (isMember) this.#reporting.add(from);
     const differs = report.isExcluded || this.#differs(from, report, view);
-    if (!differs || report.disputes !== undefined) this.#spared.delete(from);
     // If the entry that differs is committed in both logs, a disk was certainly rolled back. An
     // ordinary change of leader cannot cause that, so this node need not be the leader to report
     // it.
@@ -90,14 +80,6 @@ export class PeerHistories {
       void this.#confirm();
     }
     return !differs;
-  }
-
-  /**
-   * Whether to hold a message back. A member in `#spared` gets no heartbeats, because they would
-   * keep it from electing another leader. It goes on reporting its log without them.
-   */
-  withholds({ type, to }: Message): boolean {
-    return type === 'heartbeat' && this.#spared.has(to);
   }
 
   /** The members that have recently reported another history. */
@@ -157,16 +139,6 @@ export class PeerHistories {
     const isMember = memberById(view.state, to) !== undefined;
     if (isMember && !this.#differs(to, report, view)) return;
     if (isMember) this.#diverged.set(to, { id: to, report, at: clock.now() });
-    // A leader that no other member supports may itself be the host that was rolled back, so its
-    // notice may be wrong. A member that runs Holdfast 0.10.0 would obey that notice without
-    // checking. Such a member therefore gets none, unless it is a speaker, which can recover from a
-    // wrong notice.
-    const obeysBlindly = report.disputes === undefined && !isSpeaker(memberById(view.state, to));
-    if (obeysBlindly && backers.length === 1) {
-      this.#spared.add(to);
-      return;
-    }
-    this.#spared.delete(to);
     send({ type: 'divergence', from: view.selfId, to, term: view.term, report, backers });
   }
 }

@@ -111,10 +111,7 @@ export class ClusterNode {
   /** @throws OperatingError `entry-unknown` or `data-newer`, if the log cannot be replayed */
   constructor(options: NodeOptions, ports: NodePorts) {
     const transport: NodePorts['transport'] = {
-      send: (message) => {
-        const { own, peers } = this.#history;
-        if (!peers.withholds(message)) ports.transport.send(own.annotate(message));
-      },
+      send: (message) => ports.transport.send(this.#history.own.annotate(message)),
       setPeers: (peers) => ports.transport.setPeers(peers),
     };
     this.#ports = { ...ports, transport };
@@ -340,7 +337,7 @@ export class ClusterNode {
    */
   reportUnknown(from: NodeId, backers: readonly NodeId[]): void {
     const { isSpeaker, disputes } = this.#history.own;
-    const claim = { from, backers, isReversible: false };
+    const claim = { from, backers };
     if (!isSpeaker || !disputes.accepts(claim, this.view()) || !this.reportRemoval(from)) return;
     const leader = memberById(this.#activeState(), from)?.name;
     this.#ports.log.error('node.diverged', { leader, index: this.#machine.appliedIndex });

@@ -9,11 +9,10 @@ import { after, before, beforeEach, test } from 'node:test';
 import { ApiServer } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { untilCleared, untilFinding } from '../harness/findings.ts';
-import { type Host, launcher } from '../harness/host.ts';
+import type { Host } from '../harness/host.ts';
 import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { shell } from '../harness/proxied-cluster.ts';
-import { buildRelease, releases } from '../harness/released-build.ts';
 import { untilStatus } from '../harness/service.ts';
 import { copyLog, RollbackSite } from './rollback-site.ts';
 
@@ -22,16 +21,12 @@ let site: RollbackSite;
 let [n1, n2, n3, n4, n5, n6] = [] as unknown as [Host, Host, Host, Host, Host, Host];
 let sound: readonly Host[];
 let restoreFirst: () => void;
-let programs: { readonly current: string; readonly older: string };
 const logLengths = new Map<Host, number>();
 
 before(async () => {
-  const older = await buildRelease(releases[9]);
-  // The saved logs must have a state format that both versions read.
-  lab = await createLab({ hosts: 6, ipv6: true, program: older });
+  lab = await createLab({ hosts: 6, ipv6: true });
   [n1, n2, n3, n4, n5, n6] = lab.hosts as [Host, Host, Host, Host, Host, Host];
   sound = lab.hosts.slice(1);
-  programs = { current: launcher, older };
   site = await RollbackSite.form(lab, 'speaker');
   const { cluster } = site;
   await Promise.all([ApiServer.startAll([n4, n5]), cluster.raft.join(n4, n1)]);
@@ -61,7 +56,6 @@ beforeEach(async () => {
     cpSync(join(directory, 'raft-copy'), join(dataDir, 'raft'), { recursive: true });
   }
   for (const host of lab.hosts) {
-    host.program = programs.current;
     logLengths.set(host, host.agentLog.length);
   }
 });
@@ -116,43 +110,6 @@ test('the restored voter boots first: the others wait for their majority, which 
   await start(n5);
   await untilMajorityServes();
   assertUnharmed(sound);
-});
-
-test('the restored voter runs 0.10.0, and boots first', async () => {
-  n1.program = programs.older;
-  await startAlone();
-  await start(n4, n6);
-  await untilStatus(n4, 'a finding', ({ warnings }) => /Raft log/.test(warnings.join()));
-  assertUnharmed(sound);
-  await start(n5);
-  await untilMajorityServesWith(n2, n3);
-  assertUnharmed(sound);
-});
-
-/** 0.10.0 exits if it hears a second leader in its term, and its unit restarts it. */
-async function untilMajorityServesWith(...speakers: Host[]): Promise<void> {
-  await until(
-    async () => {
-      if (!n1.agentRuns) await n1.startAgent();
-      return n1.agentLog.slice(logLengths.get(n1)).includes('node.diverged');
-    },
-    { what: 'n1 to stay out' },
-  );
-  await start(...speakers);
-  await untilMajorityServes();
-}
-
-test('the others run 0.10.0, and the restored voter lets them elect a leader', async () => {
-  for (const host of [n4, n5, n6]) host.program = programs.older;
-  await startAlone();
-  await start(n4, n6);
-  await untilStatus(n1, 'a finding', ({ warnings }) => /Raft log/.test(warnings.join()));
-  assertUnharmed([n4]);
-  // That version obeys a refusal until it is restarted.
-  await untilFinding([n6], 'unknown', 'log-rolled-back', /no record that n6 joined/);
-  await Promise.all([n6.stopAgent(), start(n5)]);
-  await untilMajorityServesWith(n2, n3, n6);
-  assertUnharmed([n2, n3, n4, n5]);
 });
 
 test('the others have a leader: the restored voter stays out, until it joins again', async () => {
