@@ -6,13 +6,14 @@
  */
 
 import type { Clock, Millis } from '../base/clock.ts';
+import { hostPort } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
 import { sameMembers } from '../base/sets.ts';
 import { atOnce, mapping, PacedJob, type Work } from '../base/slices.ts';
 import { hasManyBackends } from '../base/thresholds.ts';
 import type { ChildHost } from '../process/child.ts';
-import { endpoint, resolveDataPath } from './data-path.ts';
+import { resolveDataPath } from './data-path.ts';
 import { GoneHosts } from './gone-hosts.ts';
 import { Resets } from './health/resets.ts';
 import { KernelDirector } from './kernel/director.ts';
@@ -209,7 +210,7 @@ export class LbController {
   /** The backend at this endpoint, in the first frontend that uses it. */
   backendAt(address: string, port: number): BackendView | undefined {
     this.#firstUsers ??= firstUsers(this.#state.balanced());
-    const frontend = this.#firstUsers.get(endpoint(address, port));
+    const frontend = this.#firstUsers.get(hostPort(address, port));
     if (frontend === undefined) return undefined;
     const view = this.#views.get(frontend) ?? this.#viewOf(frontend);
     this.#views.set(frontend, view);
@@ -436,7 +437,7 @@ export class LbController {
 function firstUsers(frontends: readonly DesiredFrontend[]): Map<string, DesiredFrontend> {
   const users = new Map<string, DesiredFrontend>();
   for (const frontend of frontends.toReversed()) {
-    for (const { address, port } of frontend.backends) users.set(endpoint(address, port), frontend);
+    for (const { address, port } of frontend.backends) users.set(hostPort(address, port), frontend);
   }
   return users;
 }

@@ -3,7 +3,7 @@
  * with a reason.
  */
 import { unreachable } from '../base/assert.ts';
-import { ipFamily } from '../base/ip.ts';
+import { hostPort, ipFamily } from '../base/ip.ts';
 import type { DataPath, DesiredFrontend, Forwarder } from './ports.ts';
 
 /** The active data path, and why it was selected. */
@@ -219,7 +219,7 @@ function reachProblem({ address, backends, proxyProtocol }: DesiredFrontend): st
   if (proxyProtocol !== undefined) return 'only the proxy can send the PROXY protocol';
   const family = ipFamily(address);
   for (const backend of backends) {
-    const where = `backend ${endpoint(backend.address, backend.port)}`;
+    const where = `backend ${hostPort(backend.address, backend.port)}`;
     if (ipFamily(backend.address) !== family) {
       return `${where} is not in the VIP's address family`;
     }
@@ -228,11 +228,6 @@ function reachProblem({ address, backends, proxyProtocol }: DesiredFrontend): st
     }
   }
   return null;
-}
-
-/** `10.0.0.1:6443` or `[fd00::1]:6443`. */
-export function endpoint(address: string, port: number): string {
-  return address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
 }
 
 export function isKernel(path: DataPath): path is Kernel {

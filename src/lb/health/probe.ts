@@ -20,8 +20,8 @@ import { TLSSocket } from 'node:tls';
 import { unreachable } from '../../base/assert.ts';
 import { afterReading, type Clock, type Millis } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { hostPort } from '../../base/ip.ts';
 import { deniedHere, isDenial } from '../../base/tcp-probe.ts';
-import { endpoint } from '../data-path.ts';
 import type { HealthCheck } from '../ports.ts';
 import { CertificateWatch } from './certificate-watch.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
@@ -130,7 +130,7 @@ function webProber(check: HealthCheck, clock: Clock, agents: Agents): Prober {
     signal: AbortSignal,
     way: ConnectionReuse,
   ): Promise<ProbeResult> => {
-    const name = endpoint(target.address, target.port);
+    const name = hostPort(target.address, target.port);
     const uses = way === 'new connection' ? 0 : ((used.get(name) ?? 0) + 1) % PROBES_OF_CONNECTION;
     used.set(name, uses);
     const options: RequestOptions = certificates.isDue(name, way === 'new connection')
@@ -418,7 +418,7 @@ function startRequest(
     insecureHTTPParser: true,
     ...(check.serverName !== null && { servername: check.serverName }),
     headers: {
-      host: check.host ?? endpoint(target.address, target.port),
+      host: check.host ?? hostPort(target.address, target.port),
       'user-agent': 'holdfast-probe',
       ...(token !== undefined && { authorization: `Bearer ${token}` }),
       connection: keeps ? 'keep-alive' : 'close',

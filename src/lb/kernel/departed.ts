@@ -8,9 +8,11 @@
  * would therefore prevent every reset. Departed members have no health checks or heartbeats that
  * would reveal this, so they are probed here.
  */
+
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { hostPort } from '../../base/ip.ts';
 import { Silence } from '../../base/silence.ts';
-import { endpoint, MEMBERS_MAX } from '../data-path.ts';
+import { MEMBERS_MAX } from '../data-path.ts';
 import type { ForwardPlan, RelayMember, RelayPlan, ReturnProbe } from '../ports.ts';
 
 /**
@@ -56,12 +58,12 @@ export class Departed {
   joinTo(plan: ForwardPlan): ForwardPlan {
     const { name, relay } = plan;
     if (relay === undefined) return plan;
-    const present = new Set(relay.members.map((each) => endpoint(each.address, each.port)));
+    const present = new Set(relay.members.map((each) => hostPort(each.address, each.port)));
     const before = this.#present.get(name) ?? relay;
     const left = this.#left.get(name) ?? new Map<string, Departure>();
     this.#left.set(name, left);
     for (const member of before.members) {
-      const where = endpoint(member.address, member.port);
+      const where = hostPort(member.address, member.port);
       if (present.has(where) || !member.alive) continue;
       const path = { vip: plan.address, port: plan.port, link: relay.link };
       const until = this.#deps.clock.now() + KEEP_MS;

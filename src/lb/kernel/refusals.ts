@@ -12,9 +12,10 @@
  * too, the plan has all three again but no retry, so clients are refused at once. The agent keeps
  * connecting to a backend that refuses, until it accepts or its health check has taken it out.
  */
+
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { hostPort } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { endpoint } from '../data-path.ts';
 import type { ForwardPlan } from '../ports.ts';
 import type { Target } from './self-tests.ts';
 
@@ -100,5 +101,5 @@ function canRetry({ protocol, scheduler, backends }: ForwardPlan): boolean {
 }
 
 function keyOf({ address, port }: Target): string {
-  return endpoint(address, port);
+  return hostPort(address, port);
 }

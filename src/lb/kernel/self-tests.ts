@@ -11,11 +11,12 @@
  */
 
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
+import { hostPort } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import { REST_MS } from '../../base/slices.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
-import { endpoint, type Trust } from '../data-path.ts';
+import type { Trust } from '../data-path.ts';
 import type { Declined, Path, SelfTest } from '../ports.ts';
 
 export interface Target {
@@ -151,12 +152,12 @@ export class SelfTests {
 
   /** Whether the last connection to this backend was answered. */
   reaches(name: string, target: Pick<Target, 'address' | 'port'>): boolean {
-    return this.#reached.has(`${name} ${endpoint(target.address, target.port)}`);
+    return this.#reached.has(`${name} ${hostPort(target.address, target.port)}`);
   }
 
   /** Tests this address again, because its host may have been rebooted or replaced. */
   forget(name: string, target: Pick<Target, 'address' | 'port'>): void {
-    if (this.#reached.delete(`${name} ${endpoint(target.address, target.port)}`)) this.check();
+    if (this.#reached.delete(`${name} ${hostPort(target.address, target.port)}`)) this.check();
   }
 
   /** Whether this host's firewall blocks the frontend's port for some clients. */
@@ -293,7 +294,7 @@ export class SelfTests {
     hasReply: () => boolean,
   ): Generator<Question> {
     for (const local of new Set(candidate.backends).difference(new Set(remote))) {
-      yield [`listener ${endpoint(local.address, local.port)}`, () => this.#checkListener(local)];
+      yield [`listener ${hostPort(local.address, local.port)}`, () => this.#checkListener(local)];
     }
     const [first] = remote;
     if (first === undefined) return;
@@ -302,7 +303,7 @@ export class SelfTests {
     // The check of this host's routes is skipped for the relay. There, each member replies by its
     // own routes, as it does to its other clients.
     if (vip !== undefined && path.kind !== 'relay') {
-      const ends = remote.map(({ address, port }) => endpoint(address, port));
+      const ends = remote.map(({ address, port }) => hostPort(address, port));
       yield [`detour ${vip} ${ends}`, () => objection(selfTest.detour?.(vip, remote))];
     }
     // Check whether the path would admit clients that the input firewall blocks. IPVS needs no such
@@ -321,14 +322,14 @@ export class SelfTests {
       ];
     }
     for (const target of remote) {
-      const name = `${pathOf(path, hasReply())} ${endpoint(target.address, target.port)}`;
+      const name = `${pathOf(path, hasReply())} ${hostPort(target.address, target.port)}`;
       yield [name, () => this.#try(target, path), target];
     }
   }
 
   /** Returns whether `reaches` has changed. An inconclusive result changes nothing. */
   #note(name: string, { address, port }: Target, outcome: Result): boolean {
-    const key = `${name} ${endpoint(address, port)}`;
+    const key = `${name} ${hostPort(address, port)}`;
     const wasReached = this.#reached.has(key);
     if (outcome?.fault === null) this.#reached.add(key);
     else if (outcome !== null) this.#reached.delete(key);

@@ -1,8 +1,9 @@
 /** How requested data paths are resolved. */
+
 import assert from 'node:assert/strict';
 import { suite, test } from 'node:test';
+import { hostPort } from '../../../src/base/ip.ts';
 import {
-  endpoint,
   type HostPaths,
   kernelChoice,
   resolveDataPath,
@@ -93,7 +94,7 @@ test('unsupportedDataPath() suggests an alternative', () => {
   assert.equal(unsupportedDataPath({ ...counting, dataPath: 'ipvs' }), null);
 });
 
-test('endpoint() puts IPv6 addresses into brackets', () => {
-  assert.equal(endpoint('10.0.0.1', 6443), '10.0.0.1:6443');
-  assert.equal(endpoint('fd00::1', 6443), '[fd00::1]:6443');
+test('hostPort() puts IPv6 addresses into brackets', () => {
+  assert.equal(hostPort('10.0.0.1', 6443), '10.0.0.1:6443');
+  assert.equal(hostPort('fd00::1', 6443), '[fd00::1]:6443');
 });
