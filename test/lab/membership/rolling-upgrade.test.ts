@@ -4,7 +4,10 @@
  * cluster has Service VIPs and a speaker.
  */
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'node:test';
+import { root } from '../../../packaging/bundle.ts';
 import type { CreatedToken } from '../../../src/cluster/operations.ts';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { relaying, statusOf, withAgentOf } from '../harness/agent-view.ts';
@@ -18,6 +21,7 @@ import { buildRelease, latestRelease, tooOldRelease } from '../harness/released-
 import { Scene } from '../harness/scene.ts';
 import { formSeeded, scan } from '../harness/seeded-services.ts';
 import { untilHealthy, untilServedBy } from '../harness/service.ts';
+import type { Outcome } from '../harness/shell.ts';
 import { perFailure } from '../harness/traffic.ts';
 import { Writes } from './membership-writes.ts';
 
@@ -151,11 +155,21 @@ async function assertOldHostIsRefused(scene: Scene): Promise<void> {
   assert.match(stderr, new RegExp(refusal));
 }
 
+/** Runs the script with which the packages decide whether to upgrade, against this host's agent. */
+function askPackage(host: Host): Promise<Outcome> {
+  const script = readFileSync(join(root, 'packaging/packages/preinst'), 'utf8').replace(
+    '/usr/bin/holdfast member list',
+    `${host.program} member list --data-dir ${host.dataDir}`,
+  );
+  return host.exec(['sh', '-c', script]);
+}
+
 test(`rolling upgrade from ${latestRelease.version} under client traffic`, async () => {
   const program = await buildRelease(latestRelease);
   await withScene({ program, hosts: 4, form: formWithServices }, async (scene) => {
     const { lab, cluster } = scene;
     assert.equal((await cluster.status()).self.version, latestRelease.version);
+    assert.equal((await askPackage(lab.host('n1'))).code, 0);
     const serviceObserver = await Observer.start(lab, serviceVips, 20);
     await rollingUpgrade(scene);
 
@@ -190,6 +204,11 @@ test(`members of ${tooOldRelease.version} stop under a new leader, and lose no d
     const holder = await scene.holder();
     const upgraded = cluster.hosts.find((host) => host !== holder) as Host;
     const old = cluster.hosts.filter((host) => host !== upgraded);
+    const refusal = await askPackage(upgraded);
+    assert.equal(refusal.code, 1);
+    assert.match(refusal.stderr, /runs 0\.10\.0.*to 0\.13\.0 first/s);
+
+    // An operator replaces the program by hand.
     await upgrade(scene, upgraded);
     await moveTo(upgraded);
     await upgraded.must(['token', 'create', '--description', 'by the new leader']);
@@ -198,6 +217,7 @@ test(`members of ${tooOldRelease.version} stop under a new leader, and lose no d
       assert.match(host.agentLog, /has format version 12, but this version supports 11/);
     }
 
+    assert.equal((await askPackage(holder)).code, 0, 'a stopped agent can be upgraded');
     for (const host of old) host.program = launcher;
     await Promise.all(old.map((host) => host.startAgent()));
     await cluster.settled();
