@@ -20,33 +20,19 @@ export const units = join(
 );
 export const unit = join(units, 'holdfast.service');
 
-/** The entries of the older, unversioned layout. */
-const unversioned = ['bin', 'dist', 'node_modules', 'LICENSE'];
-
 export interface Installed {
-  readonly paths: readonly string[];
+  readonly path: string;
   /** Processes that run it, and may need any of its files at any time. */
   readonly users: readonly number[];
 }
 
-/** All installed versions, including an unversioned one. */
 export function installed(): readonly Installed[] {
-  const former = unversioned.map((name) => join(library, name)).filter(isThere);
-  const each = existsSync(versions) ? readdirSync(versions) : [];
   const programs = runningPrograms();
-  const usersOf = (folder: string): readonly number[] => {
-    const real = isThere(folder) ? `${realpathSync(folder)}/` : folder;
-    return programs.filter(({ path }) => path.startsWith(real)).map(({ pid }) => pid);
-  };
-  return [
-    ...(former.length === 0
-      ? []
-      : [{ paths: former, users: usersOf(join(library, 'node_modules')) }]),
-    ...each.map((name) => {
-      const path = join(versions, name);
-      return { paths: [path], users: usersOf(path) };
-    }),
-  ];
+  return (existsSync(versions) ? readdirSync(versions) : []).map((name) => {
+    const path = join(versions, name);
+    const real = `${realpathSync(path)}/`;
+    return { path, users: programs.filter((it) => it.path.startsWith(real)).map(({ pid }) => pid) };
+  });
 }
 
 /** Each version brings its own Node, so that the program's path tells which one a process runs. */

@@ -24,9 +24,9 @@ export async function settle(): Promise<string> {
 
 /** Removes all other versions unless they are running. Returns whether any is. */
 export async function removeFormer(home: string): Promise<boolean> {
-  const former = installed().filter(({ paths }) => !paths.includes(home));
+  const former = installed().filter(({ path }) => path !== home);
   const unused = former.filter(({ users }) => users.length === 0);
-  for (const path of unused.flatMap(({ paths }) => paths)) {
+  for (const { path } of unused) {
     await rm(path, { recursive: true, force: true });
   }
   return unused.length < former.length;

@@ -3,8 +3,7 @@
  * the end the host is what it was before, in the kernel, in its settings and on disk.
  */
 import assert from 'node:assert/strict';
-import { copyFileSync, mkdirSync, readdirSync, readlinkSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
@@ -134,27 +133,13 @@ test('after a file upgrade, the running agent still admits and renews', async ()
   assert.equal(versions.trim().split('\n').length, 2, 'what nobody runs any more has gone');
 });
 
-test('an old unversioned installation is kept only while it runs', async () => {
+test('an installation below DESTDIR runs, and uninstalls without a trace', async () => {
   const root = join(one.directory, 'package');
-  const library = join(root, 'usr/lib/holdfast');
-  const node = join(library, 'node_modules/node/bin/node');
-  mkdirSync(dirname(node), { recursive: true });
-  copyFileSync(process.execPath, node);
-  mkdirSync(join(library, 'dist'));
-  const agent = one.spawn([node, '-e', 'setInterval(() => 0, 1e6)'], { log: 'former' });
-  await until(() => readlinkSync(`/proc/${agent.pid}/exe`) === node, { what: 'it to run' });
-  const pack = () =>
-    must([process.execPath, join(packaging, 'install.ts')], { env: { DESTDIR: root } });
-
-  await pack();
-  assert.deepEqual(readdirSync(library).sort(), ['current', 'dist', 'node_modules', 'versions']);
+  const env = { DESTDIR: root };
+  await must([process.execPath, join(packaging, 'install.ts')], { env });
   assert.match(await must([join(root, 'usr/bin/holdfast'), 'version']), /\d/);
 
-  await agent.stop();
-  await pack();
-  assert.deepEqual(readdirSync(library).sort(), ['current', 'versions']);
-  assert.equal(readdirSync(join(library, 'versions')).length, 1);
-  await must([process.execPath, join(packaging, 'host/uninstall.ts')], { env: { DESTDIR: root } });
+  await must([process.execPath, join(packaging, 'host/uninstall.ts')], { env });
   assert.equal((await must(['find', root, '-not', '-type', 'd'])).trim(), '');
 });
 
