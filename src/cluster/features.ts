@@ -6,21 +6,7 @@
  * replicated commands. Pure.
  */
 
-const formats = [
-  {
-    format: 11,
-    release: '0.7.0',
-    features: [
-      'projected-token',
-      'probe-token',
-      'node-states',
-      'controller-findings',
-      'egress',
-      'egress-placement',
-    ],
-  },
-  { format: 13, release: '0.14.0', features: ['address-ownership'] },
-] as const;
+const formats = [{ format: 13, release: '0.14.0', features: ['address-ownership'] }] as const;
 
 export type Feature = (typeof formats)[number]['features'][number];
 

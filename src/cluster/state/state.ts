@@ -4,7 +4,6 @@
  */
 
 import type { NodeId } from '../../raft/types.ts';
-import { type Feature, supports } from '../features.ts';
 import type { Spec } from '../spec/spec.ts';
 import type { KubernetesConnection } from './kubernetes.ts';
 import type { LanState } from './lan.ts';
@@ -168,10 +167,6 @@ export function clusterFormatVersion(state: ClusterState): number {
     FORMAT_VERSION,
   );
   return Math.max(common, OLDEST_WRITTEN_FORMAT);
-}
-
-export function clusterSupports(state: ClusterState, feature: Feature): boolean {
-  return supports(clusterFormatVersion(state), feature);
 }
 
 /**

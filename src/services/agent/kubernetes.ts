@@ -34,7 +34,7 @@ import { isKubernetesApi } from '../../cluster/spec/defaults.ts';
 import { noFindings } from '../../cluster/state/controller-findings.ts';
 import type { KubernetesConnection } from '../../cluster/state/kubernetes.ts';
 import { noServices } from '../../cluster/state/services.ts';
-import { clusterFormatVersion, clusterSupports, memberById } from '../../cluster/state/state.ts';
+import { clusterFormatVersion, memberById } from '../../cluster/state/state.ts';
 import type { UnservedVips } from '../../cluster/status/unserved.ts';
 import type { Lan } from '../../lan/agent/lan.ts';
 import { apiServerName } from '../controller/account.ts';
@@ -227,11 +227,7 @@ export class Kubernetes implements KubernetesOperations {
         ...(memberNodes && { memberNodes }),
         ...(peerHosts && { peerHosts }),
       });
-      // The health checks get their own token only if all members support that. If a member of an
-      // older version became the leader, it would renew only the controller's token, and let the
-      // health checks' token expire.
-      const isShared = clusterSupports(state, 'probe-token');
-      this.#tokens.set({ ...settings, id }, { token, ...(isShared && { probeToken }) });
+      this.#tokens.set({ ...settings, id }, { token, probeToken });
       this.#update();
     });
   }
@@ -400,10 +396,7 @@ export class Kubernetes implements KubernetesOperations {
       connection,
       token,
       hasProbeToken: this.#tokens.hasProbeToken(connection),
-      pod:
-        accountDir === undefined
-          ? undefined
-          : { accountDir, keepsToken: !clusterSupports(state, 'projected-token') },
+      pod: accountDir === undefined ? undefined : { accountDir },
       members,
       servers: [...connection.apiServers, ...onMembers].sort(
         (a, b) => Number(b.address === own) - Number(a.address === own),
@@ -414,15 +407,9 @@ export class Kubernetes implements KubernetesOperations {
       backends: [...backends].map(resolve),
       excludedIds: state.services?.excludedIds ?? [],
       nodeIds: state.services?.nodeIds ?? [],
-      notReadyIds: clusterSupports(state, 'node-states')
-        ? (state.services?.notReadyIds ?? [])
-        : undefined,
-      memberNodes: clusterSupports(state, 'node-states')
-        ? (connection.memberNodes ?? [])
-        : undefined,
-      findings: clusterSupports(state, 'controller-findings')
-        ? (state.services?.findings ?? noFindings)
-        : undefined,
+      notReadyIds: state.services?.notReadyIds ?? [],
+      memberNodes: connection.memberNodes ?? [],
+      findings: state.services?.findings ?? noFindings,
       format: clusterFormatVersion(state),
       unserved: this.#deps.unserved?.(),
       standingBy: state.services?.forwarding?.standingBy,

@@ -103,7 +103,7 @@ export interface ControllerConfig {
    * Set if Holdfast runs in a pod. The controller then ignores `token`, and uses the token that
    * Kubernetes mounts in `accountDir`.
    */
-  readonly pod?: { readonly accountDir: string; readonly keepsToken?: boolean } | undefined;
+  readonly pod?: { readonly accountDir: string } | undefined;
   /** The API servers, in the order in which to try them. */
   readonly servers: readonly { readonly address: string; readonly port: number }[];
   readonly pools: readonly PoolSpec[];

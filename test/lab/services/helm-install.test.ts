@@ -199,6 +199,8 @@ test('starting over with Helm 4 and a newer chart works, although Helm 3 owns th
   await installWith('helm3', checkouts.older);
   const older = await schemas();
   await startOver('helm', checkouts.current);
+  // No garbage collector runs here, so the older chart's pods have outlived their DaemonSets.
+  await shell('kubectl -n holdfast-system delete pods --all --force');
   await shell(firstPrinted('docs/guides/upgrade.md', /^helm show crds/m));
   assert.notDeepEqual(await schemas(), older);
 });

@@ -40,17 +40,14 @@ test("a speaker cannot take another member's IP address with another port", asyn
     await lab.ask('n1', (agent) => agent.report({ ...facts, nodeId, address }));
 });
 
-for (const [when, address, formatVersion, inherits] of [
-  ['on the same host', '10.0.0.21:7443', FORMAT_VERSION, true],
-  ['on another host', '10.0.0.22:7443', FORMAT_VERSION, false],
-  ['beside an older member', '10.0.0.21:7443', 9, false],
+for (const [when, address, inherits] of [
+  ['on the same host', '10.0.0.21:7443', true],
+  ['on another host', '10.0.0.22:7443', false],
 ] as const) {
   test(`a speaker's successor ${when} ${inherits ? 'gets' : 'lacks'} its handovers`, async () => {
     const { lab, token, nodeId } = await withSpeaker();
     const node = lab.cluster.node('n1');
-    const own = { ...facts, nodeId: 'n1', address: 'n1:7443', macs: [], formatVersion };
     await lab.ask('n1', (agent) => agent.report({ ...facts, nodeId, address: '10.0.0.21:7443' }));
-    await lab.ask('n1', (agent) => agent.report(own));
     const vip = { address: '10.1.0.1', pool: 'main', services: [], sharingKey: '' };
     const put = [{ ...vip, localMembers: null }];
     const place = { type: 'place-vips', revoke: [], assign: [], grantMs: null } as const;
