@@ -1,7 +1,7 @@
 /**
  * The seeds with speakers. In even ones, disks are rolled back amid other faults, and afterward
  * every member must have the leader's state or report that it has not. Odd ones have the same
- * faults and some members of an older version, but no rollback, so no member may report one.
+ * faults but no rollback, so no member may report one.
  * In every second pair, the voters change between the backups and the restore.
  */
 import { defined } from '../../src/base/assert.ts';

@@ -131,8 +131,11 @@ suite('the merged view', () => {
   const advice = 'four voters survive no more failures than three';
 
   test("has the leader's data, plus what only this member knows", () => {
-    // The leader is of an older version, and has no findings.
-    const leader = { ...healthy, warnings: [`${advice}: join`, 'the clock is wrong'] };
+    const theirs = [
+      { code: 'too-few-voters', message: advice, remedy: 'join' },
+      { code: 'disk-unwritable', message: 'the disk is read-only', remedy: 'repair it' },
+    ] as const;
+    const leader = { ...healthy, findings: findingsOf(theirs, healthy.self) };
     const own = [
       { code: 'disk-unwritable', message: 'the disk is full', remedy: 'free it' },
       { code: 'too-few-voters', message: advice, remedy: 'join' },
@@ -149,8 +152,8 @@ suite('the merged view', () => {
     assert.equal(whole.verdict, 'degraded');
     assert.deepEqual(whole.frontends, healthy.frontends);
     assert.deepEqual(whole.warnings, [
+      'on n1: the disk is read-only; repair it',
       'the disk is full; free it',
-      'on n1: the clock is wrong',
       `${advice}; join`,
     ]);
   });
