@@ -146,8 +146,8 @@ export interface GrantRequest {
    */
   readonly poolRanks?: readonly PoolRank[];
   /**
-   * Whether the member's service proxy tracks connections in netfilter's conntrack table. Undefined
-   * if that is not known.
+   * Whether the member's service proxy tracks connections in a conntrack table that the agent can
+   * read: netfilter's, or Cilium's own. Undefined if that is not known.
    */
   readonly usesConntrack?: boolean | undefined;
   readonly vips?: VipReport | undefined;
