@@ -342,7 +342,12 @@ class History {
       const reserved = this.#deleted.filter((it) => it.address === address);
       const entitled = [...reserved.map((it) => it.key), ...this.#firstAt(address, before)];
       const isEntitled = entitled.some((it) => namespaceOf(it) === namespaceOf(key));
-      assert.ok(reserved.length === 0 || isEntitled, `${key} got the reserved ${address}`);
+      // Once the owner is back, a Service with its sharing key may join it.
+      const isOwnerBack = reserved.some((it) => this.#held.get(it.key) === address);
+      assert.ok(
+        reserved.length === 0 || isEntitled || isOwnerBack,
+        `${key} got the reserved ${address}`,
+      );
       const isTied = arrived.some(([other, it]) => other !== key && it === address);
       if (isTied || reserved.some((it) => it.key === key)) this.#mayBeFirst.add(key);
       else this.#mayBeFirst.delete(key);
