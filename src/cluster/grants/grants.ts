@@ -39,7 +39,11 @@ import { ecmpVipsOf } from './ecmp.ts';
 import { Grantor, type GrantorDeps } from './grantor.ts';
 import { allVips } from './host.ts';
 
-/** A stopping agent waits for its VIPs to move, but gives up after this long without progress. */
+/**
+ * A stopping agent waits for its VIPs to move, but gives up after this long without progress, or
+ * after one promise if that is longer. Busy hosts have a long promise, and commit slowly too. If
+ * the agent gives up too early, its VIPs wait for its grant to end, and their connections are reset.
+ */
 const LEAVE_STEP_MS: Millis = 300;
 /** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
 const LAST_MOVES_MS: Millis = 3_000;
@@ -191,8 +195,9 @@ export class Grants {
     let before = Number.POSITIVE_INFINITY;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
       before = left;
+      const stepMs = Math.max(LEAVE_STEP_MS, node.timing().timing.promiseMs);
       await new Promise<void>((resolve) => {
-        const timer = clock.after(LEAVE_STEP_MS, resolve);
+        const timer = clock.after(stepMs, resolve);
         this.#onChange = () => {
           if (this.#stepsLeft() >= left) return;
           timer.cancel();

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { defined } from '../../../src/base/assert.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
@@ -282,3 +283,34 @@ test('a reelected leader sends no notice about a placement of its earlier term',
   tenure = { term: 3, ownTermApplied: false };
   assert.equal(grantor.notice('a'), undefined);
 });
+
+for (const [promiseMs, waitMs] of [
+  [230, 300],
+  [1_200, 1_200],
+] as const) {
+  test(`with a promise of ${promiseMs} ms, a stopping agent waits ${waitMs} ms for a move`, async () => {
+    const assignments = new Map([['10.0.0.200', { owner: 'a', revoked: false, index: 1 }]]);
+    const spec = { ...emptyState.spec, pools: [pool] };
+    const state = { ...emptyState, spec, services: { ...noServices, assignments } };
+    const clock = new FakeClock();
+    const grants = new Grants({
+      clock,
+      log: silentLogger,
+      rng: prng(1),
+      node: {
+        view: () => ({ state, selfId: 'a', role: 'follower', appliedIndex: 1, term: 1 }),
+        isRunning: () => true,
+        timing: () => ({ timing: { promiseMs } }),
+      } as unknown as GrantsDeps['node'],
+      holder: { assign: () => undefined, extend: () => undefined, refusals: () => [] },
+      send: () => undefined,
+    });
+    grants.update();
+    const leaving = grants.leave().then(() => 'gave up');
+
+    clock.advance(waitMs - 1);
+    assert.equal(await Promise.race([leaving, setImmediate('waits')]), 'waits');
+    clock.advance(1);
+    assert.equal(await Promise.race([leaving, setImmediate('waits')]), 'gave up');
+  });
+}
