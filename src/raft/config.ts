@@ -1,6 +1,5 @@
 /** The core's configuration, and the results of its operations. */
 import type { Extension } from './mandate.ts';
-import type { TraceEvent } from './trace-event.ts';
 import type { Index, Millis, NodeId, Term, Timing } from './types.ts';
 
 /** Sizes are bytes as `entryBytes` counts them. */
@@ -31,8 +30,6 @@ export interface RaftConfig {
    * it after each clock reading; see extension.ts.
    */
   readonly extension?: () => Extension | null;
-  /** Receives every event, for external verification; see trace.ts. */
-  readonly trace?: (event: TraceEvent) => void;
 }
 
 export type ProposeRefusal =

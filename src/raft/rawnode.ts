@@ -36,13 +36,13 @@ import {
   rejectConfChange,
 } from './membership/membership.ts';
 import type { Message } from './message.ts';
+import type { CoreObserver } from './observer.ts';
 import { nextDeadline, step, tick } from './raft.ts';
 import type { Ready } from './ready.ts';
 import { mayCampaign, ownVoteDurable, startPreVote } from './roles/candidate.ts';
 import { readIndex, startRound } from './roles/leader.ts';
 import { releaseLease, transferLeader } from './roles/transfer.ts';
 import { type RaftStatus, statusOf } from './status.ts';
-import { Tracer } from './trace.ts';
 import type {
   ConfChange,
   Eligibility,
@@ -64,6 +64,10 @@ export type { ReadState } from './log/readonly.ts';
 export type { Ready } from './ready.ts';
 export type { PeerStatus, RaftStatus } from './status.ts';
 
+export interface RawNodeConfig extends RaftConfig {
+  readonly trace?: (core: Core) => CoreObserver;
+}
+
 /** A Ready's write that storage has not acknowledged yet. */
 interface Batch {
   /**
@@ -84,18 +88,18 @@ interface Batch {
 
 export class RawNode {
   readonly #core: Core;
-  readonly #tracer: Tracer | null;
+  readonly #tracer: CoreObserver | undefined;
   readonly #batches: Batch[] = [];
   /** The hard state and the lease view as the last Ready reported them. */
   #hard: HardState;
   #lease: LeaseView;
 
   /** Starts as a follower. Committed entries after the newest snapshot are applied again. */
-  constructor(config: RaftConfig, storage: LogReader, now: Millis) {
+  constructor(config: RawNodeConfig, storage: LogReader, now: Millis) {
     this.#core = new Core(config, storage, now);
     this.#hard = this.#core.durable;
     this.#lease = leaseView(this.#core, idleLease);
-    this.#tracer = config.trace === undefined ? null : new Tracer(this.#core, config.trace);
+    this.#tracer = config.trace?.(this.#core);
   }
 
   /**
@@ -317,7 +321,7 @@ export class RawNode {
       failedReads: core.failedReads,
       lease: this.#lease,
     };
-    this.#traceReady(ready);
+    this.#tracer?.ready(ready);
     core.messages = [];
     core.afterAppend = [];
     core.readStates = [];
@@ -374,12 +378,6 @@ export class RawNode {
       newest.lastId?.term === batch.lastId?.term;
     if (repeats) newest.repeats += 1;
     else this.#batches.push(batch);
-  }
-
-  #traceReady({ messages, afterAppend }: Ready): void {
-    if (this.#tracer === null) return;
-    this.#tracer.ready();
-    for (const message of [...messages, ...afterAppend]) this.#tracer.sent(message);
   }
 
   /**

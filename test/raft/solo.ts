@@ -13,9 +13,9 @@ import type {
   VoteRequest,
 } from '../../src/raft/message.ts';
 import {
-  type RaftConfig,
   type RaftStatus,
   RawNode,
+  type RawNodeConfig,
   type ReadState,
   type Ready,
 } from '../../src/raft/rawnode.ts';
@@ -40,7 +40,7 @@ export class Solo {
   lease: LeaseView | undefined;
   readonly #out: Message[] = [];
 
-  constructor(disk: MemoryLog, overrides: Partial<RaftConfig> = {}, id: NodeId = 'a') {
+  constructor(disk: MemoryLog, overrides: Partial<RawNodeConfig> = {}, id: NodeId = 'a') {
     this.disk = disk;
     this.raft = new RawNode(configFor(id, overrides), disk, this.now);
   }

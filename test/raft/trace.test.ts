@@ -1,17 +1,17 @@
 /** The trace has the names and the shape that etcd's specification of Raft is checked with. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { traceLine } from '../../src/raft/trace.ts';
-import type { TraceEvent } from '../../src/raft/trace-event.ts';
 import { simulate } from '../sim/simulation.ts';
 import { Trace } from '../sim/trace.ts';
 import { append, Solo } from './solo.ts';
 import { MemoryLog } from './storage.ts';
+import type { TraceEvent } from './trace-event.ts';
+import { traceLine, tracingTo } from './tracer.ts';
 
 function traced(voters: readonly string[]): { solo: Solo; events: TraceEvent[] } {
   const events: TraceEvent[] = [];
   const disk = MemoryLog.withTerms({ voters });
-  const solo = new Solo(disk, { trace: (event) => void events.push(event) });
+  const solo = new Solo(disk, { trace: tracingTo((event) => void events.push(event)) });
   return { solo, events };
 }
 
@@ -70,7 +70,7 @@ test('tracing a simulated run does not change it', async () => {
     new Trace(),
     undefined,
     'jump',
-    (event) => void events.push(event),
+    tracingTo((event) => void events.push(event)),
   );
   const plain = await simulate(seed);
 

@@ -13,8 +13,7 @@ import { writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { traceLine } from '../../src/raft/trace.ts';
-import type { TraceEvent } from '../../src/raft/trace-event.ts';
+import { traceLine, tracingTo } from '../raft/tracer.ts';
 import { runBatch, type Sums } from './batch.ts';
 import { mutants } from './mutants/all.ts';
 import { type Copy, copyOfSources, hunt, type Mutant } from './mutants/hunt.ts';
@@ -56,7 +55,7 @@ async function replay(seed: number): Promise<boolean> {
   const steps = values.steps === undefined ? undefined : whole('steps', values.steps);
   const trace = new Trace((line) => console.log(line));
   const states: string[] = [];
-  const onState = (event: TraceEvent): void => void states.push(traceLine(event));
+  const onState = tracingTo((event) => void states.push(traceLine(event)));
   const { trace: file } = values;
   const outcome = await simulate(
     seed,

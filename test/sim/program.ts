@@ -7,8 +7,8 @@ import type { Standby } from '../../src/cluster/standby/mandates.ts';
 import type { MemberNode } from '../../src/cluster/state/kubernetes.ts';
 import type { SetAllocations } from '../../src/cluster/state/services.ts';
 import type { ClusterState, Member } from '../../src/cluster/state/state.ts';
-import type { RaftConfig } from '../../src/raft/config.ts';
 import type { Message } from '../../src/raft/message.ts';
+import type { RawNodeConfig } from '../../src/raft/rawnode.ts';
 import type { Index, LeaseView, MemberConfig, NodeId, Timing } from '../../src/raft/types.ts';
 import type { SimLogStorage } from './disk.ts';
 import type { SimKernelPorts } from './kernel-ports.ts';
@@ -87,7 +87,7 @@ export interface Surroundings {
   /** Counts `what` among the things that this run has covered. */
   exercise(what: string): void;
   /** Receives all events of the core; undefined if tracing is off. */
-  readonly trace: RaftConfig['trace'];
+  readonly trace: RawNodeConfig['trace'];
 }
 
 /** What became of a request: the index of a write, the applied index that a read saw. */

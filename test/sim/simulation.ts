@@ -4,7 +4,7 @@
  */
 import { defined } from '../../src/base/assert.ts';
 import type { Millis } from '../../src/base/clock.ts';
-import type { RaftConfig } from '../../src/raft/config.ts';
+import type { RawNodeConfig } from '../../src/raft/rawnode.ts';
 import type { NodeId } from '../../src/raft/types.ts';
 import { firstSnapshot, joinerLog, NodeBrain } from './brain.ts';
 import { HistoryChecker } from './checkers/history.ts';
@@ -78,7 +78,7 @@ export async function simulate(
   trace: Trace = new Trace(),
   steps: number = Number.POSITIVE_INFINITY,
   wallClocks: 'jump' | 'true' = 'jump',
-  onState?: RaftConfig['trace'],
+  onState?: RawNodeConfig['trace'],
 ): Promise<Outcome> {
   const world = new World(seed, trace);
   if (seed >= FIRST_ROLLBACK_SEED) return new RollbackRun(world).run();
@@ -107,7 +107,7 @@ class Run {
   #wentOnAlone = false;
   #drill: DrillResult | null = null;
 
-  constructor(world: World, options: Options, onState: RaftConfig['trace']) {
+  constructor(world: World, options: Options, onState: RawNodeConfig['trace']) {
     this.#world = world;
     this.#options = options;
     this.#net = new SimNet(world, options.net);

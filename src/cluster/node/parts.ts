@@ -3,8 +3,8 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
-import type { RaftConfig } from '../../raft/config.ts';
 import type { Message } from '../../raft/message.ts';
+import type { RawNodeConfig } from '../../raft/rawnode.ts';
 import type { Index } from '../../raft/types.ts';
 import type { OwnHistoryOptions } from '../history/own-history.ts';
 import type { HoldDown } from '../membership/preferred-host.ts';
@@ -62,7 +62,7 @@ export interface NodePorts {
    * node does not take part again.
    */
   readonly onExcluded?: () => void;
-  readonly trace?: RaftConfig['trace'];
+  readonly trace?: RawNodeConfig['trace'];
   /**
    * Called when the node has stopped because an invariant was broken, a write failed, or a log
    * entry was of an unknown kind.

@@ -5,10 +5,12 @@
  * The specification knows neither pre-votes nor Holdfast's lease. Pre-votes and the release of a
  * lease therefore produce no event, and heartbeats appear as empty appends.
  */
-import type { Core } from './core.ts';
-import type { Message } from './message.ts';
+import type { Core } from '../../src/raft/core.ts';
+import type { Message } from '../../src/raft/message.ts';
+import type { CoreObserver } from '../../src/raft/observer.ts';
+import type { Ready } from '../../src/raft/ready.ts';
+import type { ConfChange, Index, Role, Term } from '../../src/raft/types.ts';
 import type { TraceEvent, TraceMessage, TraceName } from './trace-event.ts';
-import type { ConfChange, Index, Role, Term } from './types.ts';
 
 export function traceLine(event: TraceEvent): string {
   return `${JSON.stringify({ tag: 'trace', event })}\n`;
@@ -42,8 +44,13 @@ type Traced =
   | 'RequestVoteRequest'
   | 'RequestVoteResponse';
 
+/** The option `trace` of a core whose events go to `sink`. */
+export function tracingTo(sink: (event: TraceEvent) => void): (core: Core) => CoreObserver {
+  return (core) => new Tracer(core, sink);
+}
+
 /** Observes a core after each input and emits the resulting events to `sink`. */
-export class Tracer {
+class Tracer implements CoreObserver {
   readonly #core: Core;
   readonly #sink: (event: TraceEvent) => void;
   #role: Role;
@@ -62,13 +69,8 @@ export class Tracer {
     this.#emit('BecomeFollower');
   }
 
-  /** Call before the core handles the message. */
   received(message: Message): void {
     this.#message('Receive', message);
-  }
-
-  sent(message: Message): void {
-    this.#message('Send', message);
   }
 
   /** Emits every transition since the last call. */
@@ -92,8 +94,9 @@ export class Tracer {
     this.#emit('Commit');
   }
 
-  ready(): void {
+  ready({ messages, afterAppend }: Ready): void {
     this.#emit('Ready');
+    for (const message of [...messages, ...afterAppend]) this.#message('Send', message);
   }
 
   confChangeProposed({ changes }: ConfChange): void {

@@ -1,5 +1,5 @@
 /** A trace event, in the format of etcd-io/raft's `state_trace.go`. */
-import type { Index, NodeId, Term } from './types.ts';
+import type { Index, NodeId, Term } from '../../src/raft/types.ts';
 
 export type TraceName =
   | 'InitState'
