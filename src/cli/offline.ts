@@ -132,12 +132,8 @@ function readKernel(clock: Clock): {
   readonly warnings: readonly string[];
 } {
   try {
-    const table = createAddressTable(clock);
-    try {
-      return { held: table.ours(), warnings: [] };
-    } finally {
-      table.close();
-    }
+    using table = createAddressTable(clock);
+    return { held: table.ours(), warnings: [] };
   } catch (error) {
     const why = describeError(error);
     return { held: [], warnings: [`the addresses of this host cannot be read: ${why}`] };

@@ -25,12 +25,8 @@ const PROBE_WAIT_MS = 300;
 const QUICK_ANSWER_MS = 15;
 
 export function hostLinks(clock: Clock): readonly Link[] {
-  const table = createAddressTable(clock);
-  try {
-    return table.links();
-  } finally {
-    table.close();
-  }
+  using table = createAddressTable(clock);
+  return table.links();
 }
 
 /**

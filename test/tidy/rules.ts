@@ -394,7 +394,7 @@ export const rules: readonly Rule[] = [
   },
   {
     path: 'cli/doctor',
-    may: ['linux', 'vip', 'vip/agent/placement.ts'],
+    may: ['base/optional-files.ts', 'linux', 'vip', 'vip/agent/placement.ts'],
     why: 'doctor inspects this host, and places the VIPs as the agent would',
   },
   {
@@ -573,7 +573,14 @@ export const rules: readonly Rule[] = [
   {
     path: 'lb/agent',
     adapter: true,
-    may: ['dns', 'cluster', 'linux/relay', 'type linux/fence', 'type vip/agent'],
+    may: [
+      'base/optional-files.ts',
+      'dns',
+      'cluster',
+      'linux/relay',
+      'type linux/fence',
+      'type vip/agent',
+    ],
     why: 'derives the frontends to balance from the cluster state',
   },
   {

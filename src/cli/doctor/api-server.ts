@@ -3,7 +3,7 @@
  * Without that, clients keep their connections for days, so an API server that has restarted gets
  * few of them back.
  */
-import { readFileSync } from 'node:fs';
+import { optionalText } from '../../base/optional-files.ts';
 import { type Context, withAgent } from '../../cli-common/context.ts';
 import type { Paths } from '../../config/paths.ts';
 import { commandLines } from '../../linux/host/inspection.ts';
@@ -27,12 +27,8 @@ export async function apiServerOf(context: Context, paths: Paths): Promise<ApiSe
 }
 
 function manifestWords(): readonly string[] | null {
-  try {
-    const lines = readFileSync(MANIFEST, 'utf8').split('\n');
-    return lines.map((line) => line.trim().replace(/^- +/, '').replaceAll(/["']/g, ''));
-  } catch {
-    return null;
-  }
+  const lines = optionalText(MANIFEST)?.split('\n');
+  return lines?.map((line) => line.trim().replace(/^- +/, '').replaceAll(/["']/g, '')) ?? null;
 }
 
 /**

@@ -218,12 +218,8 @@ async function found<T>(action: () => Promise<T>): Promise<Found<T>> {
 }
 
 function readHost(clock: Clock): Host {
-  const table = createAddressTable(clock);
-  try {
-    return { links: table.links(), ours: table.ours() };
-  } finally {
-    table.close();
-  }
+  using table = createAddressTable(clock);
+  return { links: table.links(), ours: table.ours() };
 }
 
 type Placed = Pick<VipFacts, 'address' | 'interface' | 'problem' | 'isRouted'>;

@@ -7,10 +7,11 @@
  * off at that time, learns from the leader that the wait is over. A spec without an API server
  * frontend never waits, because no health check would end the wait.
  */
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { isKubernetesApi } from '../../cluster/spec/defaults.ts';
 import type { FrontendSpec } from '../../cluster/spec/spec.ts';
@@ -38,11 +39,7 @@ export interface FirstServerDeps {
  * `mark` if it knows one.
  */
 export function awaitedDistribution(mark: string): string | undefined {
-  try {
-    return readFileSync(mark, 'utf8');
-  } catch {
-    return undefined;
-  }
+  return optionalText(mark) ?? undefined;
 }
 
 /** @returns a function that tells whether the cluster is still waiting */

@@ -22,13 +22,9 @@ const tableFamilies = ['inet', 'arp'] as const;
 /** Removes any agent's rules. Returns descriptions of what was removed. */
 export function removeGateways(): string[] {
   const tables = tableFamilies.flatMap((family) => deleteTable(family, GATEWAY_TABLE));
-  const socket = openSocket();
-  try {
-    const hadRouting = setPolicyRouting(socket, [], true).removeStaleRules();
-    return [...tables, ...(hadRouting ? ["routing rules of the pools' gateways"] : [])];
-  } finally {
-    socket.close();
-  }
+  using socket = openSocket();
+  const hadRouting = setPolicyRouting(socket, [], true).removeStaleRules();
+  return [...tables, ...(hadRouting ? ["routing rules of the pools' gateways"] : [])];
 }
 
 function openSocket(): NetlinkSocket {

@@ -6,6 +6,7 @@ import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { release } from 'node:os';
 import { basename } from 'node:path';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { optionalText } from '../../base/optional-files.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { queryTcx, Tcx } from '../bpf/syscall.ts';
 import { isOurProgram } from '../fence/fence-removal.ts';
@@ -78,11 +79,8 @@ export function clockSynchronized(): Inspected<boolean> {
  * it.
  */
 export function sysctl(name: readonly string[]): number | null {
-  try {
-    return Number(readFileSync(`/proc/sys/${name.join('/')}`, 'utf8').trim());
-  } catch {
-    return null;
-  }
+  const text = optionalText(`/proc/sys/${name.join('/')}`);
+  return text === null ? null : Number(text.trim());
 }
 
 /**
@@ -123,12 +121,8 @@ interface ListeningSocket {
 }
 
 function listeningSockets(table: string, ports: readonly number[]): ListeningSocket[] {
-  let text: string;
-  try {
-    text = readFileSync(`/proc/self/net/${table}`, 'utf8');
-  } catch {
-    return [];
-  }
+  const text = optionalText(`/proc/self/net/${table}`);
+  if (text === null) return [];
   return text.split('\n').flatMap((line) => {
     const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/);
     const [hex = '', portHex = ''] = local.split(':');

@@ -161,13 +161,8 @@ export class LocalClients implements AddressListener {
 export function* abortStranded(vips: readonly string[]): Work {
   if (vips.length === 0) return;
   using route = new NetlinkSocket(NETLINK_ROUTE);
-  let gone: readonly string[];
   const present = new Set(listAddresses(route).map(({ address }) => address));
-  gone = vips.filter((vip) => !present.has(vip));
-  const sockets = new SocketDiag();
-  try {
-    yield* sockets.destroyLooped(gone);
-  } finally {
-    sockets.close();
-  }
+  const gone = vips.filter((vip) => !present.has(vip));
+  using sockets = new SocketDiag();
+  yield* sockets.destroyLooped(gone);
 }

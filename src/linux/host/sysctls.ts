@@ -6,7 +6,6 @@
 import {
   appendFileSync,
   existsSync,
-  readdirSync,
   readFileSync,
   readlinkSync,
   rmSync,
@@ -14,6 +13,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { describeError, OperatingError } from '../../base/errors.ts';
+import { optionalNames, optionalText } from '../../base/optional-files.ts';
 
 const SYSCTL = '/proc/sys';
 /** A container's own /proc/sys is read-only, so the manifests mount the host's net/ here. */
@@ -209,39 +209,23 @@ function bootAndNetnsId(): string {
 
 /** Null if the setting no longer exists, for example because its interface was deleted. */
 export function settingOf(name: string): string | null {
-  try {
-    return readFileSync(`${SYSCTL}/${name}`, 'utf8').trim();
-  } catch {
-    return null;
-  }
+  return optionalText(`${SYSCTL}/${name}`)?.trim() ?? null;
 }
 
 /** Whether the administrator's sysctl configuration sets `name` to exactly `value`. */
 function isWanted(name: string, value: string): boolean {
-  const files = SYSCTL_DIRS.flatMap((folder) => {
-    try {
-      return readdirSync(folder)
-        .filter((each) => each.endsWith('.conf'))
-        .map((each) => `${folder}/${each}`);
-    } catch {
-      return [];
-    }
-  });
+  const files = SYSCTL_DIRS.flatMap((folder) =>
+    optionalNames(folder)
+      .filter((each) => each.endsWith('.conf'))
+      .map((each) => `${folder}/${each}`),
+  );
   return [...files, '/etc/sysctl.conf'].some((path) => {
-    const lines = textOf(path).split('\n');
+    const lines = (optionalText(path) ?? '').split('\n');
     return lines.some((line) => {
       const [key = '', wanted = ''] = line.split('=').map((part) => part.trim());
       return key.replace(/^-/, '').replaceAll('.', '/') === name && wanted === value;
     });
   });
-}
-
-function textOf(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch {
-    return '';
-  }
 }
 
 function dotted(name: string): string {

@@ -71,8 +71,12 @@ export interface AddressListener {
 export function createAddressTable(
   clock: Clock,
   listener?: AddressListener,
-): AddressTable & { close(): void } {
+): AddressTable & Disposable & { close(): void } {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
+  const close = (): void => {
+    listener?.close();
+    socket.close();
+  };
   return {
     links: () => links(socket),
     put: (vips, lifetimeSeconds) => put(socket, vips, lifetimeSeconds, listener),
@@ -86,10 +90,8 @@ export function createAddressTable(
     ours: () => listOurs(socket),
     defaultRoute: (family, interfaceName) => defaultRoute(socket, family, interfaceName),
     watch: (onChange) => watchKernel(clock, onChange),
-    close: () => {
-      listener?.close();
-      socket.close();
-    },
+    close,
+    [Symbol.dispose]: close,
   };
 }
 

@@ -298,21 +298,17 @@ function waitForRoutes(deps: MigrationDeps, vips: readonly string[]): Promise<vo
  * for the address to disappear, and removes it if it stays.
  */
 async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Promise<void> {
-  const table = createAddressTable(deps.clock);
-  try {
-    const isGone = async (): Promise<boolean> => {
-      const { vips: held } = await readStatus(deps);
-      if (held.some(({ heldHere }) => heldHere)) return true;
-      const here = table.links().flatMap(({ addresses }) => addresses);
-      return !here.some(({ address }) => vips.includes(address));
-    };
-    const otherwise = (): OperatingError => refusal('the VIP is still on this host', '');
-    await waitUntil(deps.clock, isGone, { withinMs: POD_STOPS_WITHIN_MS, otherwise }).catch(() =>
-      table.remove(vips),
-    );
-  } finally {
-    table.close();
-  }
+  using table = createAddressTable(deps.clock);
+  const isGone = async (): Promise<boolean> => {
+    const { vips: held } = await readStatus(deps);
+    if (held.some(({ heldHere }) => heldHere)) return true;
+    const here = table.links().flatMap(({ addresses }) => addresses);
+    return !here.some(({ address }) => vips.includes(address));
+  };
+  const otherwise = (): OperatingError => refusal('the VIP is still on this host', '');
+  await waitUntil(deps.clock, isGone, { withinMs: POD_STOPS_WITHIN_MS, otherwise }).catch(() =>
+    table.remove(vips),
+  );
 }
 
 /**

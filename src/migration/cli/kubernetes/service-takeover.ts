@@ -158,12 +158,8 @@ export async function announceServices(deps: MigrationDeps, move: ServiceMove): 
  */
 export async function removeLeftovers(deps: MigrationDeps, move: ServiceMove): Promise<void> {
   const addresses = await addressesOf(deps, move);
-  const table = createAddressTable(deps.clock);
-  try {
-    table.remove(addresses);
-  } finally {
-    table.close();
-  }
+  using table = createAddressTable(deps.clock);
+  table.remove(addresses);
 }
 
 /** The Services' addresses, except for control-plane VIPs, which Holdfast already holds. */
