@@ -6,7 +6,7 @@ import type { Detection } from '../cluster/findings/finding.ts';
 import type { ClusterNode } from '../cluster/node/node.ts';
 import { unbalancedNames } from '../cluster/spec/frontend-options.ts';
 import { unleasedVips } from '../cluster/state/lan.ts';
-import { memberById } from '../cluster/state/state.ts';
+import { memberName } from '../cluster/state/state.ts';
 import { vipsWithServices } from '../cluster/state/vip-services.ts';
 import type { GuardStatus, MemberStatus, StatusDocument } from '../cluster/status/document.ts';
 import type { StatusFacts } from '../cluster/status/facts.ts';
@@ -345,6 +345,6 @@ export function statusLine({ node, vip }: Pick<FactSources, 'node' | 'vip'>): st
   const held = state.spec.vips.map(({ address }) => address).filter((it) => vip.holds(it));
   if (held.length > MAX_NAMED_VIPS) return `holds ${held.length} VIPs`;
   if (held.length > 0) return `holds ${held.join(', ')}`;
-  const name = leader === null ? null : (memberById(state, leader)?.name ?? leader);
+  const name = leader === null ? null : memberName(state, leader);
   return name === null ? `${role}, no leader is known` : `${role}, ${name} is the leader`;
 }

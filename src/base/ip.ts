@@ -7,6 +7,11 @@ import { defined } from './assert.ts';
 
 export type IpFamily = 4 | 6;
 
+export interface AddressPort {
+  readonly address: string;
+  readonly port: number;
+}
+
 /** 4 or 16 bytes in network order; null if `text` is not an address. */
 export function parseIp(text: string): Uint8Array | null {
   return text.includes(':') ? parseIpv6(text) : parseIpv4(text);

@@ -51,8 +51,8 @@ export function isDhcpVip(text: string): boolean {
   return true;
 }
 
-/** A Commander parser for a repeatable flag. */
-export function listed(value: string, before: readonly string[]): readonly string[] {
+/** A Commander parser for a repeatable flag whose values may contain commas, as selectors do. */
+export function listed(value: string, before: readonly string[] = []): readonly string[] {
   return [...before, value];
 }
 

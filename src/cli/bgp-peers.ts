@@ -17,9 +17,9 @@ import {
 import { type EditOptions, editSpec } from '../cli-common/spec-change.ts';
 import type { SpecEdit } from '../cli-common/spec-edit.ts';
 import { table } from '../cli-common/table.ts';
-import { joined, namesValue } from '../cli-common/values.ts';
+import { joined, listed, namesValue } from '../cli-common/values.ts';
 import { type BgpPeerSpec, peerScope } from '../cluster/spec/routing.ts';
-import { repeated, selectorValues } from './selector-flags.ts';
+import { selectorValues } from './selector-flags.ts';
 
 interface AddOptions extends EditOptions, PeerOptions {
   readonly host?: string;
@@ -34,7 +34,7 @@ export const registerBgpPeers: Register = (bgp, context, done) => {
     .argument('<addresses...>', 'router addresses, gateway, gateway6 or interface:NAME')
     .option('--name <name>', 'name by which pools can refer to the peer')
     .option('--host <name>', 'only for this member; repeatable (default: all)', joined)
-    .option('--node-selector <selector>', 'for Nodes with these labels; repeatable', repeated)
+    .option('--node-selector <selector>', 'for Nodes with these labels; repeatable', listed)
     .option('--dry-run', 'show what would change, and change nothing')
     .action(
       done(async (addresses: string[], options: AddOptions) => {

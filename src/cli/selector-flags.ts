@@ -3,14 +3,6 @@
 import { UsageError } from '../cli-common/usage.ts';
 import { type LabelSelector, parseSelector } from '../cluster/spec/label-selector.ts';
 
-/**
- * A Commander parser for a repeatable flag. It does not split values at commas, because a selector
- * contains commas.
- */
-export function repeated(value: string, before: readonly string[] = []): readonly string[] {
-  return [...before, value];
-}
-
 export function selectorValues(flag: string, texts: readonly string[] = []): LabelSelector[] {
   return texts.map((text) => {
     const selector = parseSelector(text);

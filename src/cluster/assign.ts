@@ -19,7 +19,7 @@ import type {
 import { findVip } from './spec/vip-index.ts';
 import { withDiscoveredBackends } from './state/kubernetes.ts';
 import { maySearch, type Path, pathBetween } from './state/link-test.ts';
-import { type ClusterState, type Member, memberById } from './state/state.ts';
+import { type ClusterState, type Member, memberById, memberName } from './state/state.ts';
 import { describeFault } from './status/link-test.ts';
 import type { ClusterView } from './view.ts';
 
@@ -163,7 +163,7 @@ function refuseHold(view: ClusterView, self: AssignSelf, now: Millis): string | 
 
 function describeLeader(view: ClusterView): string {
   if (view.leader === null) return 'no leader is known';
-  return `${memberById(view.state, view.leader)?.name ?? view.leader} is the leader`;
+  return `${memberName(view.state, view.leader)} is the leader`;
 }
 
 export function* lbDuty(view: ClusterView): Work<Assignment['lb']> {

@@ -67,7 +67,7 @@ import type {
 } from './operations.ts';
 import type { ProbeReply, ProbeRequest, ServiceCheck } from './service-probes.ts';
 import { findVip } from './spec/vip-index.ts';
-import { type ClusterState, type Member, memberById } from './state/state.ts';
+import { type ClusterState, type Member, memberName } from './state/state.ts';
 import { briefly } from './status/counts.ts';
 import type { StatusDocument } from './status/document.ts';
 import type { ObservationReport } from './status/observations.ts';
@@ -142,7 +142,7 @@ export class Control implements Operations {
     const target = to === null ? null : memberNamed(this.#state, to).id;
     requireSessions(this.#ports.node, this.#state, target);
     const leader = await this.#ports.node.transfer(target);
-    return { leader: memberById(this.#state, leader)?.name ?? leader };
+    return { leader: memberName(this.#state, leader) };
   }
 
   async listCertificates(): Promise<readonly CertificateInfo[]> {
@@ -157,7 +157,7 @@ export class Control implements Operations {
     const { node, renewCertificate } = this.#ports;
     const expires = await renewCertificate();
     const { selfId } = node.view();
-    const name = memberById(this.#state, selfId)?.name ?? selfId;
+    const name = memberName(this.#state, selfId);
     return { name, nodeId: selfId, expires };
   }
 

@@ -4,6 +4,7 @@
  * agent's log has that line's name and fields.
  */
 import type { Millis } from '../base/clock.ts';
+import { abridged } from '../base/words.ts';
 import type { Fact, Facts } from './record.ts';
 
 /** An event, merged from all members that observed it. */
@@ -83,36 +84,36 @@ export const kinds: Readonly<Record<string, Kind>> = {
   'node.hands-over': own(({ member, facts }) => {
     return `${member} hands over to ${facts.to}: ${facts.why}`;
   }),
-  'vip.claimed': own(({ member, addresses }) => `${member} holds ${list(addresses)}`),
+  'vip.claimed': own(({ member, addresses }) => `${member} holds ${abridged(addresses)}`),
   'vip.moved': own(({ member, addresses, facts }) => {
     const gap = facts.gapMs == null ? '' : `, after ${facts.gapMs} ms without a holder`;
-    return `${list(addresses)} moved from ${facts.from} to ${member}${gap}`;
+    return `${abridged(addresses)} moved from ${facts.from} to ${member}${gap}`;
   }),
   'vip.withdrawn': own(({ member, addresses, facts }) => {
     const isLate = typeof facts.leaseLeftMs === 'number' && facts.leaseLeftMs < 0;
     const how = isLate ? `, ${-Number(facts.leaseLeftMs)} ms after it was fenced` : '';
-    return `${member} released ${list(addresses)}: ${facts.reason}${how}`;
+    return `${member} released ${abridged(addresses)}: ${facts.reason}${how}`;
   }),
   'vip.flapping': noticed([], ({ facts }) => {
     const { failovers, minutes } = facts;
     return `the VIP is flapping: ${failovers} unplanned failovers in ${minutes} minutes`;
   }),
   'vip.repaired': own(({ member, addresses }) => {
-    return `another process removed ${list(addresses)} from ${member}; the agent restored it`;
+    return `another process removed ${abridged(addresses)} from ${member}; the agent restored it`;
   }),
   'vip.unanswered': noticed(['address', 'counts'], ({ addresses, facts }) => {
     const own = facts.counts === false ? ' (not counted)' : '';
-    return `${list(addresses)} was unavailable for ${facts.forMs} ms${own}: ${facts.reason}`;
+    return `${abridged(addresses)} was unavailable for ${facts.forMs} ms${own}: ${facts.reason}`;
   }),
   'vip.conflict': noticed(['address', 'mac'], ({ addresses, facts }) => {
     const claimant = `${facts.member ?? 'a non-member host'} (${facts.mac})`;
-    return `${list(addresses)} was claimed by ${claimant}: ${facts.reason}`;
+    return `${abridged(addresses)} was claimed by ${claimant}: ${facts.reason}`;
   }),
   'vip.stranger': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    return `a non-member host (${facts.mac}) answers for ${list(addresses)}: ${facts.reason}`;
+    return `a non-member host (${facts.mac}) answers for ${abridged(addresses)}: ${facts.reason}`;
   }),
   'vip.stranger-gone': noticed(['address', 'mac'], ({ addresses, facts }) => {
-    return `the non-member host (${facts.mac}) no longer answers for ${list(addresses)}`;
+    return `the non-member host (${facts.mac}) no longer answers for ${abridged(addresses)}`;
   }),
   'vip.fence-missing': own(({ member, facts }) => `${member} lost its fence: ${facts.reason}`),
   'vip.fence-failed': own(({ member, facts }) => `${member} has no fence: ${facts.reason}`),
@@ -245,12 +246,4 @@ function formerLeader({ leader, former, handedOver, silentMs, why }: Facts): str
 
 function backendIs(state: string): Kind['describe'] {
   return ({ facts }) => `${facts.backend} of ${facts.frontend} is ${state}: ${facts.reason}`;
-}
-
-const SHOWN = 3;
-
-function list(addresses: readonly string[]): string {
-  const more = addresses.length - SHOWN;
-  if (more <= 0) return addresses.join(', ');
-  return `${addresses.slice(0, SHOWN).join(', ')} and ${more} more`;
 }

@@ -5,6 +5,7 @@
  * name stays meaningful when candidates are added or removed.
  */
 import { assert, unreachable } from '../base/assert.ts';
+import { hashOf } from '../base/rendezvous.ts';
 import type { Scheduler } from './ports.ts';
 
 export interface Candidate {
@@ -149,14 +150,7 @@ function highestScore(eligible: readonly Candidate[], client: string): Candidate
   return best;
 }
 
-/** FNV-1a with MurmurHash3's finalizer, mapped into the open interval (0, 1). */
+/** A hash in the open interval (0, 1). */
 function unitHash(text: string): number {
-  let hash = 0x811c9dc5;
-  for (let i = 0; i < text.length; i++) {
-    hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
-  }
-  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
-  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
-  hash ^= hash >>> 16;
-  return ((hash >>> 0) + 0.5) / 2 ** 32;
+  return (hashOf(text) + 0.5) / 2 ** 32;
 }

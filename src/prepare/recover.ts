@@ -4,7 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
-import { agentHints } from '../base/agent-hints.ts';
+import { agentHints, agentRunning } from '../base/agent-hints.ts';
 import { OperatingError } from '../base/errors.ts';
 import { checkFenced, newEpoch, type Survivor, survivorOf } from '../cluster/state/epoch.ts';
 import { CLOCK_DRIFT } from '../cluster/timing/timing.ts';
@@ -93,7 +93,7 @@ export async function survivorAtRest(
   paths: Paths,
 ): Promise<{ readonly survivor: Survivor; readonly promiseMaxMs: number }> {
   const view = await readOffline(paths.raft);
-  if (view.kind === 'locked') throw running(paths);
+  if (view.kind === 'locked') throw agentRunning(paths.dataDir);
   const { identity, hard, snapshot, entries } = view;
   return {
     survivor: survivorIn({ identity, hard, snapshot, entries }),
@@ -104,15 +104,6 @@ export async function survivorAtRest(
 function survivorIn({ identity, hard, snapshot, entries }: StoreContents): Survivor {
   const { term, commit } = hard;
   return survivorOf({ term, commit, snapshot, entries }, identity.nodeId);
-}
-
-function running(paths: Paths): OperatingError {
-  return new OperatingError({
-    code: 'agent-running',
-    message: `an agent runs on ${paths.dataDir}`,
-    ...agentHints.stop,
-    facts: { dir: paths.dataDir },
-  });
 }
 
 function noMemberHere(paths: Paths): OperatingError {

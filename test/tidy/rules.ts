@@ -26,6 +26,7 @@ export const rules: readonly Rule[] = [
     why: 'every module imports it, so it imports no other module',
   },
   { path: 'base/log.ts', may: ['pino'], why: 'the only file that uses the logging library' },
+  { path: 'base/unix-probe.ts', may: ['node:net'], why: 'the one probe of a Unix socket' },
   { path: 'base/tcp-probe.ts', may: ['node:net'], why: 'the one TCP probe with a timeout' },
   {
     path: 'base/atomic-file.ts',

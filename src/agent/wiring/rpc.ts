@@ -5,7 +5,7 @@ import { listApiServers } from '../../cluster/api-servers.ts';
 import { Control, type ControlPorts } from '../../cluster/control.ts';
 import { StopTurns } from '../../cluster/grants/stop-turns.ts';
 import { memberAddressProblem, subnetProblem } from '../../cluster/spec/vip-address.ts';
-import { memberById } from '../../cluster/state/state.ts';
+import { memberName } from '../../cluster/state/state.ts';
 import { Observations } from '../../cluster/status/observations.ts';
 import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { resolveApiServers } from '../../dns/resolve.ts';
@@ -120,8 +120,8 @@ export function wireRpc(c: Components): Rpc {
     },
     onSnapshotResult: (id, ok) => c.node.reportSnapshot(id, ok),
     onTimeAlarm: (id, time, certificate) =>
-      c.certificateAlarms.note(id, nameOf(c, id), time, certificate),
-    onCopy: (id, where) => c.copies.note(nameOf(c, id), where),
+      c.certificateAlarms.note(id, memberName(c.node.view().state, id), time, certificate),
+    onCopy: (id, where) => c.copies.note(memberName(c.node.view().state, id), where),
   });
 }
 
@@ -130,7 +130,7 @@ async function followRemoval(c: Components, from: string): Promise<void> {
   if (!c.node.reportRemoval(from)) return;
   const remedy = 'to rejoin, stop the agent, run `holdfast reset --yes`, and join again';
   log.warn('agent.removed', {
-    why: `${nameOf(c, from)} reports that this member was removed`,
+    why: `${memberName(c.node.view().state, from)} reports that this member was removed`,
     remedy,
   });
   const voters = c.node.view().state.members.filter(({ joinsAs }) => joinsAs === 'voter');
@@ -146,10 +146,6 @@ export function tlsMaterial({ config, pki }: AgentDeps): TlsMaterial {
     key: pki.key,
     caCertificate: pki.ca.certificate,
   };
-}
-
-function nameOf(c: Components, id: string): string {
-  return memberById(c.node.view().state, id)?.name ?? id;
 }
 
 /**

@@ -22,7 +22,13 @@ import { type EditOptions, editSpec } from '../../cli-common/spec-change.ts';
 import { addPool, removePool } from '../../cli-common/spec-edit.ts';
 import { table } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
-import { integerValue, interfaceValue, joined, namesValue } from '../../cli-common/values.ts';
+import {
+  integerValue,
+  interfaceValue,
+  joined,
+  listed,
+  namesValue,
+} from '../../cli-common/values.ts';
 import { formatSelectors } from '../../cluster/spec/label-selector.ts';
 import { gatewayProblem, gatewayWarnings } from '../../cluster/spec/pool-gateway.ts';
 import { interfaceFields } from '../../cluster/spec/pool-interfaces.ts';
@@ -47,7 +53,7 @@ import {
   type SharedRole,
   sharedRoles,
 } from '../../cluster/spec/spec.ts';
-import { repeated, selectorValues } from '../selector-flags.ts';
+import { selectorValues } from '../selector-flags.ts';
 
 interface AddOptions extends EditOptions, RoutingOptions {
   readonly namespace?: string;
@@ -89,18 +95,18 @@ export const registerPool: Register = (program, context, done) => {
     .option(
       '--namespace-selector <selector>',
       'for namespaces with these labels; repeatable',
-      repeated,
+      listed,
     )
     .option(
       '--service-selector <selector>',
       'only for Services with these labels; repeatable',
-      repeated,
+      listed,
     )
-    .option('--node-selector <selector>', 'only on Nodes with these labels; repeatable', repeated)
+    .option('--node-selector <selector>', 'only on Nodes with these labels; repeatable', listed)
     .option(
       '--preferred-node-selector <selector>',
       'prefer these Nodes, as [WEIGHT:]SELECTOR; repeatable',
-      repeated,
+      listed,
     )
     .option('--no-probe', 'do not test the nodes with SYN and ARP probes')
     .option('--no-rebalance', 'do not even out its VIPs over the members automatically')
@@ -112,7 +118,7 @@ export const registerPool: Register = (program, context, done) => {
       ),
     )
     .option('--priority <number>', 'lower numbers are tried first (default: last)')
-    .option('--interface <name>', 'repeatable; none only assigns (default: by subnet)', repeated)
+    .option('--interface <name>', 'repeatable; none only assigns (default: by subnet)', listed)
     .option(...gatewayFlag, joined)
     .option('--no-auto-assign', 'only for Services that request the pool or an address in it')
     .option('--upnp', 'let annotated Services open their ports on the UPnP gateway')

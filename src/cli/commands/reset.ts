@@ -1,8 +1,8 @@
 /** `holdfast reset --yes`: returns this host to its state before `init` or `join`. */
 
-import { connect } from 'node:net';
-import { agentHints } from '../../base/agent-hints.ts';
+import { agentRunning } from '../../base/agent-hints.ts';
 import { OperatingError } from '../../base/errors.ts';
+import { probeUnixSocket } from '../../base/unix-probe.ts';
 import {
   type OutputOptions,
   pathsOf,
@@ -23,7 +23,8 @@ export const registerReset: Register = (program, context, done) => {
         const paths = pathsOf(options);
         const { hasLeft, wipeLogsSetAside, wipeNode } = await import('../../prepare/node-dir.ts');
         if (options.yes !== true) throw unconfirmed(paths, await hasLeft(paths));
-        if (await answers(paths.socket)) throw running(paths);
+        // Unlike the lock below, the socket also shows an agent in another network namespace.
+        if ((await probeUnixSocket(paths.socket)) === null) throw agentRunning(paths.dataDir);
         const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
         const { sweepHost } = await import('../../linux/cleanup.ts');
         const lock = await lockNamespace();
@@ -40,36 +41,12 @@ export const registerReset: Register = (program, context, done) => {
     );
 };
 
-/**
- * Whether an agent listens on the Unix socket at `path`. This also finds an agent in another
- * network namespace.
- */
-function answers(path: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = connect(path);
-    socket.once('connect', () => {
-      socket.destroy();
-      resolve(true);
-    });
-    socket.once('error', () => resolve(false));
-  });
-}
-
 function unconfirmed(paths: Paths, left: boolean): OperatingError {
   const hint = 'unless it is the last voter, run `holdfast leave` first; then repeat with --yes';
   return new OperatingError({
     code: 'unconfirmed',
     message: `this would wipe the node in ${paths.dataDir}; nothing was changed`,
     hint: left ? 'it has left its cluster: repeat with --yes' : hint,
-    facts: { dir: paths.dataDir },
-  });
-}
-
-function running(paths: Paths): OperatingError {
-  return new OperatingError({
-    code: 'agent-running',
-    message: `an agent runs on ${paths.dataDir}`,
-    ...agentHints.stop,
     facts: { dir: paths.dataDir },
   });
 }

@@ -6,6 +6,7 @@ import type { CiliumReport } from '../../cluster/cilium-report.ts';
 import type { GuardStatus, StatusDocument } from '../../cluster/status/document.ts';
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
 import type { ForwardsFor } from '../../linux/host/forwarding-sysctls.ts';
+import type { BaseChain } from '../../linux/host/inspection.ts';
 
 /**
  * A value, or why it is unknown. `cause` is set if the source of the value is missing, denied
@@ -181,7 +182,7 @@ export interface CertificateFacts {
 
 export interface ForeignFacts {
   /** Base chains that are not ours, with their hook and policy. */
-  readonly chains: Found<readonly ForeignChain[]>;
+  readonly chains: Found<readonly BaseChain[]>;
   /** The input chains that accept the member port and the frontends, as `FAMILY TABLE NAME`. */
   readonly openChains?: readonly string[];
   /**
@@ -202,12 +203,4 @@ export interface ForeignFacts {
   readonly savedTables?: readonly SavedTables[];
   /** Programs that also manage VIPs: `keepalived`, `kube-vip`. */
   readonly otherVipManagers: readonly string[];
-}
-
-export interface ForeignChain {
-  readonly family: string;
-  readonly table: string;
-  readonly name: string;
-  readonly hook: string;
-  readonly policy: string;
 }

@@ -4,12 +4,13 @@ import { ipFamily } from '../../base/ip.ts';
 import { unlessRolledBack } from '../../cluster/findings/definition.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
+import type { BaseChain } from '../../linux/host/inspection.ts';
 import { apiServerChecks } from './api-server.ts';
 import { bgpChecks, redirectChecks } from './bgp.ts';
 import { type Check, fail, ok, warn } from './check.ts';
 import { ciliumChecks } from './cilium.ts';
 import { deadNodeChecks } from './dead-nodes.ts';
-import type { DoctorFacts, ForeignChain, VipFacts } from './facts.ts';
+import type { DoctorFacts, VipFacts } from './facts.ts';
 import { findingChecks, remedyOf } from './findings.ts';
 import { credentialChecks } from './health-checks.ts';
 import { agentHint, known, withLoadHint } from './host-checks.ts';
@@ -437,7 +438,7 @@ function foreignChains(
 }
 
 function chainProblem(
-  { family, table, name, hook, policy }: ForeignChain,
+  { family, table, name, hook, policy }: BaseChain,
   openChains: readonly string[],
 ): Check | null {
   const which = `${family} ${table} ${name}`;

@@ -7,7 +7,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import type { ServiceMoves } from '../operations.ts';
 import { noServices } from '../state/services.ts';
-import { memberById } from '../state/state.ts';
+import { memberName } from '../state/state.ts';
 import type { Grantor } from './grantor.ts';
 import { MAX_PLANNED_MOVES } from './placement.ts';
 import { rebalancingMoves } from './rebalancing.ts';
@@ -40,7 +40,7 @@ export async function rebalanceServices(
     grantor.reasons.noteRequested(view.state, revoke);
     await node.propose({ type: 'place-vips', revoke, assign: [], grantMs: null, ...planned });
   }
-  const nameOf = (id: NodeId): string => memberById(view.state, id)?.name ?? id;
+  const nameOf = (id: NodeId): string => memberName(view.state, id);
   return {
     isBusy: false,
     moves: moves.map(({ address, from, to }) => ({ address, from: nameOf(from), to: nameOf(to) })),

@@ -6,7 +6,7 @@ import type { NodeId } from '../../raft/types.ts';
 import { readLog } from '../findings/definition.ts';
 import type { Detection } from '../findings/finding.ts';
 import { isSpeaker } from '../state/roles.ts';
-import { type Member, memberById } from '../state/state.ts';
+import { type Member, memberById, memberName } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 import type { DivergedPeer } from './peer-histories.ts';
 
@@ -73,7 +73,7 @@ function peerAlarm({ id, report }: DivergedPeer, facts: HistoryFacts): Detection
 }
 
 function disputing(leader: NodeId, { view, name }: HistoryFacts): Detection {
-  const other = memberById(view.state, leader)?.name ?? leader;
+  const other = memberName(view.state, leader);
   return {
     code,
     subject: other,

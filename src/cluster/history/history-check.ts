@@ -11,7 +11,7 @@ import type { DivergenceNotice, Message, MessageType } from '../../raft/message.
 import { emptyConfig, type Index, type NodeId, type Snapshot } from '../../raft/types.ts';
 import { encodeState } from '../state/codec.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
-import { type ClusterState, emptyState, memberById } from '../state/state.ts';
+import { type ClusterState, emptyState, memberById, memberName } from '../state/state.ts';
 import { OwnHistory, type OwnHistoryOptions } from './own-history.ts';
 import { PeerHistories, type PeerHistoriesDeps } from './peer-histories.ts';
 
@@ -141,7 +141,7 @@ export class HistoryCheck {
       this.#exclude(from, index);
     } else if (replaceLog(peersOnly(view.state))) {
       own.beginReload(view.state);
-      log.warn('node.log-discarded', { leader: nameIn(view.state, from), index });
+      log.warn('node.log-discarded', { leader: memberName(view.state, from), index });
     }
   }
 
@@ -151,17 +151,13 @@ export class HistoryCheck {
     // release the VIP, and as a candidate it could still be elected by a vote that is on its way.
     this.#deps.stepDown();
     this.own.end('excluded');
-    log.error('node.diverged', { leader: nameIn(view().state, leader), index });
+    log.error('node.diverged', { leader: memberName(view().state, leader), index });
     onExcluded?.();
   }
 }
 
 function isVoterIn({ members }: ClusterState, id: NodeId): boolean {
   return members.some((member) => member.id === id && votes(member));
-}
-
-function nameIn(state: ClusterState, id: NodeId): string {
-  return memberById(state, id)?.name ?? id;
 }
 
 /**

@@ -11,7 +11,7 @@ import { FIRST_COMMIT_TIMEOUT_MS, STOP_TIMEOUT_MS } from '../node/parts.ts';
 import type { Watches } from '../node/watches.ts';
 import { noQuorum, notLeader, transferRefused } from '../refusals.ts';
 import { lacksSessions } from '../route-rank.ts';
-import { type ClusterState, memberById } from '../state/state.ts';
+import { type ClusterState, memberName } from '../state/state.ts';
 import type { StateMachine } from '../state/state-machine.ts';
 import type { ClusterView } from '../view.ts';
 import { bestSuccessor } from './promotion.ts';
@@ -71,7 +71,7 @@ export class LeadershipTransfer {
       return this.transfer(to, why, waitMs - heartbeatMs);
     }
     if (refusal !== null) throw transferRefused(named(refusal, target, machine.state));
-    log.info('node.hands-over', { to: nameOf(target, machine.state), term, why });
+    log.info('node.hands-over', { to: memberName(machine.state, target), term, why });
     const timeoutMs = 4 * this.#deps.timing().promiseMs;
     return watches.add(
       timeoutMs,
@@ -157,11 +157,7 @@ export class LeadershipTransfer {
 
 /** Replaces the member's ID in the core's message with its name. */
 function named(reason: string, id: NodeId, state: ClusterState): string {
-  return reason.replaceAll(id, nameOf(id, state));
-}
-
-function nameOf(id: NodeId, state: ClusterState): string {
-  return memberById(state, id)?.name ?? id;
+  return reason.replaceAll(id, memberName(state, id));
 }
 
 /**
@@ -177,7 +173,7 @@ export function requireSessions(
   const id = to ?? bestSuccessor(status, state);
   const target = status.peers.find((peer) => peer.id === id);
   if (target && lacksSessions(target.eligibility?.routeRank, node.eligibility().routeRank)) {
-    const name = nameOf(target.id, state);
+    const name = memberName(state, target.id);
     throw transferRefused(`${name} lacks BGP sessions (see \`holdfast bgp status\`)`);
   }
 }

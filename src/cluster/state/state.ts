@@ -152,6 +152,13 @@ export function memberById(state: ClusterState, id: NodeId): Member | undefined 
   return state.members.find((member) => member.id === id);
 }
 
+/**
+ * The member's name, or else its ID: a member's message may arrive before the state that names it.
+ */
+export function memberName(state: ClusterState, id: NodeId): string {
+  return memberById(state, id)?.name ?? id;
+}
+
 export function memberByName(state: ClusterState, name: string): Member | undefined {
   return state.members.find((member) => member.name === name);
 }

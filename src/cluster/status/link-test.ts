@@ -3,7 +3,7 @@ import { abridged } from '../../base/words.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { faultOf, linkOf, type PathFault, resultOf, subjectOf } from '../state/link-test.ts';
 import type { Allocation } from '../state/services.ts';
-import { type ClusterState, memberById } from '../state/state.ts';
+import { type ClusterState, memberName } from '../state/state.ts';
 
 export interface PathProblem {
   readonly message: string;
@@ -22,7 +22,7 @@ function describe(
   faults: readonly PathFault[],
 ): PathProblem {
   const names = (ids: readonly NodeId[]): string =>
-    abridged([...new Set(ids)].map((id) => memberById(state, id)?.name ?? id).sort());
+    abridged([...new Set(ids)].map((id) => memberName(state, id)).sort());
   const [from, to] = [names(faults.map((it) => it.from)), names(faults.map((it) => it.to))];
   switch (kind) {
     case 'silent':

@@ -1,7 +1,7 @@
 /** The nodes of spread Service VIPs, and their connections, for the status document. Pure. */
 import type { Allocation } from '../state/services.ts';
 import { spreadNodes } from '../state/spread.ts';
-import { memberById } from '../state/state.ts';
+import { memberName } from '../state/state.ts';
 import type { ServicesStatus, ServiceVipStatus, StatusDocument } from './document.ts';
 import type { StatusFacts } from './facts.ts';
 
@@ -12,7 +12,7 @@ function namedNodes({ view: { state }, local }: Facts, vip: Allocation) {
   const holder = state.services?.assignments.get(vip.address)?.owner;
   return spreadNodes(state, vip, isSilent, holder).map((node) => ({
     ...node,
-    name: memberById(state, node.id)?.name ?? node.id,
+    name: memberName(state, node.id),
   }));
 }
 

@@ -18,7 +18,7 @@ import { announcementOf } from '../spec/routing.ts';
 import type { FrontendSpec } from '../spec/spec.ts';
 import { unleasedVips } from '../state/lan.ts';
 import { votes } from '../state/roles.ts';
-import { type ClusterState, type Member, memberById } from '../state/state.ts';
+import { type ClusterState, type Member, memberById, memberName } from '../state/state.ts';
 import type { TimingView } from '../timing/choice.ts';
 import { timingName, timingOf } from '../timing/timing.ts';
 import type { ClusterView } from '../view.ts';
@@ -68,7 +68,7 @@ export function statusWithoutFrontends(facts: StatusFacts): StatusDocument {
     cluster: {
       id: state.clusterId,
       name: state.clusterName,
-      leader: nameOf(state, view.leader),
+      leader: view.leader === null ? null : memberName(state, view.leader),
       term: view.term,
       revision: state.specRevision,
       quorum: view.quorum,
@@ -99,10 +99,6 @@ function markUnleased(state: ClusterState, vips: readonly VipStatus[]): VipStatu
   const unleased = new Set(unleasedVips(state));
   const down = { holder: null, since: null, reason: 'no DHCP lease' };
   return vips.map((vip) => (unleased.has(vip.address) ? { ...vip, ...down } : vip));
-}
-
-function nameOf(state: ClusterState, id: string | null): string | null {
-  return id === null ? null : (memberById(state, id)?.name ?? id);
 }
 
 function timingStatus({ name, timing, reason }: TimingView): StatusDocument['cluster']['timing'] {
@@ -180,7 +176,7 @@ function vipStatuses(facts: StatusFacts): VipStatus[] {
   const { view, local } = facts;
   const byAddress = new Map(local.vips.map((vip) => [vip.address, vip]));
   const observedBy = observersOf(facts);
-  const leader = nameOf(view.state, view.leader);
+  const leader = view.leader === null ? null : memberName(view.state, view.leader);
   const isLeader = view.leader === view.selfId;
   return view.state.spec.vips.map(({ address, interface: specified, ...vip }) => {
     const here = byAddress.get(address);

@@ -1,7 +1,7 @@
 /** The latest leader changes that this node observed, with their times and reasons. */
 import type { Clock } from '../../base/clock.ts';
 import type { NodeId, Term } from '../../raft/types.ts';
-import { type ClusterState, memberById } from '../state/state.ts';
+import { memberName } from '../state/state.ts';
 import type { ClusterView } from '../view.ts';
 
 export const MAX_TRANSITIONS = 32;
@@ -39,7 +39,7 @@ export class Transitions {
     this.#count(leader, term);
     if (leader === this.#leader) return;
     const atWallMs = this.#clock.wallNow();
-    const to = nameOf(state, leader);
+    const to = leader === null ? null : memberName(state, leader);
     const reason = to === null ? 'lost contact with the leader' : `elected in term ${term}`;
     this.#add({ atWallMs, term, from: this.#name, to, reason });
     this.#leader = leader;
@@ -71,12 +71,4 @@ export class Transitions {
   list(): readonly Transition[] {
     return this.#newestFirst;
   }
-}
-
-/**
- * The member's name, or else its ID: a leader's heartbeat may arrive before the state that names
- * it.
- */
-function nameOf(state: ClusterState, id: NodeId | null): string | null {
-  return id === null ? null : (memberById(state, id)?.name ?? id);
 }

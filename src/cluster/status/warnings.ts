@@ -6,7 +6,7 @@ import { judge } from '../findings/verdict.ts';
 import { withoutQuorum } from '../findings/without-quorum.ts';
 import { hasCode } from '../reasons.ts';
 import { findVip } from '../spec/vip-index.ts';
-import { memberById } from '../state/state.ts';
+import { memberById, memberName } from '../state/state.ts';
 import {
   backendAdvice,
   backendFaults,
@@ -222,7 +222,7 @@ function unreachedVips(facts: StatusFacts): Detection[] {
   const { state } = facts.view;
   return currentObservations(facts)
     .filter(({ reached }) => !reached)
-    .map((each) => unreachable(memberById(state, each.nodeId)?.name ?? each.nodeId, each));
+    .map((each) => unreachable(memberName(state, each.nodeId), each));
 }
 
 function unreachedAdvice({ view, local: { unreached } }: StatusFacts): Detection[] {

@@ -9,7 +9,7 @@ import { atBeat, type Clock, type Millis, type Timer } from '../../base/clock.ts
 import { mapping, startSlices, type Work } from '../../base/slices.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
 import { peersOf } from '../../cluster/state/roles.ts';
-import { memberById } from '../../cluster/state/state.ts';
+import { memberName } from '../../cluster/state/state.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { LbController } from '../../lb/controller.ts';
@@ -150,7 +150,7 @@ export class EventWatcher {
     // The first leader that this agent sees after its start may have been elected long ago, so no
     // election is recorded unless that leader is this node.
     if (before === null && leader !== selfId) return;
-    const nameOf = (id: string): string => memberById(state, id)?.name ?? id;
+    const nameOf = (id: string): string => memberName(state, id);
     const isOwn = before?.leader === selfId;
     const ending = isOwn ? null : this.#deps.liveness.endBefore(term);
     const former = before === null ? null : nameOf(before.leader);

@@ -8,7 +8,7 @@
 import type { CatchAndLog } from '../../base/catch-and-log.ts';
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { ClusterNode } from '../../cluster/node/node.ts';
-import { memberById } from '../../cluster/state/state.ts';
+import { memberById, memberName } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import type { Connect } from '../../vip/agent/reachability.ts';
 import type { LeaderLiveness } from '../agent/leader-liveness.ts';
@@ -356,7 +356,7 @@ export class OutageProber {
   #moveSince(before: Leadership | null): string | null {
     const { state, leader, term } = this.#deps.node.view();
     if (before === null || leader === null || before.term === term) return null;
-    const nameOf = (id: string): string => memberById(state, id)?.name ?? id;
+    const nameOf = (id: string): string => memberName(state, id);
     return leader === before.leader
       ? `${nameOf(leader)} had lost its lease`
       : `it moved from ${nameOf(before.leader)} to ${nameOf(leader)}`;

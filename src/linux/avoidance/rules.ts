@@ -19,6 +19,7 @@
 import type { Millis } from '../../base/clock.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import type { Rules, Steering, Target } from '../../cluster/avoidance.ts';
+import { chain } from '../nftables/chain-text.ts';
 import { replaceTable, TABLE } from '../nftables/nft.ts';
 import { declareSet } from '../nftables/sets.ts';
 
@@ -221,10 +222,6 @@ function endedRedirects(rules: Rules, redirected: readonly string[]): string[] {
     ]),
     chain('redirects', selections),
   ];
-}
-
-function chain(name: string, lines: readonly string[]): string {
-  return `  chain ${name} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;
 }
 
 function baseChain(type: string, hook: string, priority: number, rules: readonly string[]): string {

@@ -6,6 +6,7 @@
  * address.
  */
 import type { GatewayRoute } from '../../vip/gateway.ts';
+import { chain } from '../nftables/chain-text.ts';
 import { nftInterface, oneOf, replaceTable, TABLE } from '../nftables/nft.ts';
 import type { TableScript } from '../nftables/table-keeper.ts';
 import { ECHO_MARK, ECHO_TTL } from '../packets/echo-frames.ts';
@@ -40,9 +41,7 @@ export function gatewayScript(
 ): TableScript | null {
   const chains = family === 'inet' ? marking(routes) : arpChains(routes);
   if (chains.length === 0) return null;
-  const body = chains.map(([name, hook, rules]) => {
-    return `  chain ${name} {\n${[hook, ...rules].map((line) => `    ${line}\n`).join('')}  }\n`;
-  });
+  const body = chains.map(([name, hook, rules]) => chain(name, [hook, ...rules]));
   const ruleCount = chains.flatMap(([, , rules]) => rules).length;
   return { text: replaceTable(family, body.join(''), GATEWAY_TABLE), ruleCount };
 }

@@ -8,6 +8,7 @@ import type { Millis } from '../../base/clock.ts';
 import type { IpFamily } from '../../base/ip.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Direction } from '../bpf/fence-program.ts';
+import { chain } from './chain-text.ts';
 import {
   declareSets,
   hasTarget,
@@ -179,10 +180,6 @@ export function guardChains(
   const targets =
     ipv6.length > 0 ? chain(TARGETS_CHAIN, [`${hasTarget(ipv6)} ${UNLESS_LEASED}`]) : '';
   return declareSets(listed) + targets + chains.join('');
-}
-
-function chain(name: string, lines: readonly string[]): string {
-  return `  chain ${name} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;
 }
 
 function relayRules(hook: Direction, family: IpFamily, addresses: readonly string[]): string[] {

@@ -9,7 +9,7 @@
  * same policy on forwarded packets, so that DNAT lets nothing past it.
  */
 
-import { ipFamily, parseIp } from '../../base/ip.ts';
+import { type AddressPort, ipFamily, parseIp } from '../../base/ip.ts';
 import {
   NFTA_CHAIN_NAME,
   NFTA_CHAIN_TABLE,
@@ -48,13 +48,8 @@ interface BaseChain extends Chain {
   readonly hook: number;
 }
 
-interface Endpoint {
-  readonly address: string;
-  readonly port: number;
-}
-
 /** The first packet of a known client. */
-export interface Syn extends Endpoint {
+export interface Syn extends AddressPort {
   readonly from: string;
   /** The interface on which it arrives. */
   readonly link: string;
@@ -93,7 +88,7 @@ export class Firewall {
    * Finds an input chain that DNAT would bypass: one with a rule that drops packets addressed to
    * `vip`, but not packets addressed to `translated`. Returns null if there is none.
    */
-  async chainBypassed(vip: Endpoint, translated: Endpoint): Promise<string | null> {
+  async chainBypassed(vip: AddressPort, translated: AddressPort): Promise<string | null> {
     const before = await this.#find('input', vip.address, { port: vip.port });
     if (before.length === 0) return null;
     const after = await this.#find('input', translated.address, { port: translated.port });
@@ -103,7 +98,7 @@ export class Firewall {
 
   /** The forward chain that drops any client's packets between these interfaces, or null. */
   async chainInBetween(
-    backend: Endpoint,
+    backend: AddressPort,
     links: { readonly from: string; readonly to: string },
   ): Promise<string | null> {
     const [drop] = await this.#find('forward', backend.address, { port: backend.port, links });

@@ -10,7 +10,7 @@
 
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
-import { hostPort, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
+import { type AddressPort, hostPort, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { type Logger, silentLogger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { serial } from '../../base/serial.ts';
@@ -93,11 +93,6 @@ export function createSelfTest(deps: SelfTestDeps): SelfTest {
   return new TunSelfTest(deps);
 }
 
-interface Endpoint {
-  readonly address: string;
-  readonly port: number;
-}
-
 class TunSelfTest implements SelfTest {
   readonly #deps: SelfTestDeps;
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
@@ -111,7 +106,7 @@ class TunSelfTest implements SelfTest {
    * The backends under test. Port N of the self-test's address is DNATed to the Nth of them, by the
    * rules in the kernel's table.
    */
-  #targets: Endpoint[] = [];
+  #targets: AddressPort[] = [];
   readonly #queue = serial();
   #isClosed = false;
   #longList: { readonly rows: readonly AddressRow[]; readonly until: Millis } | null = null;
@@ -125,11 +120,11 @@ class TunSelfTest implements SelfTest {
     return !listAddresses(this.#route).some((row) => row.address === address);
   }
 
-  run(backend: Endpoint, way: Path): Promise<string | null> {
+  run(backend: AddressPort, way: Path): Promise<string | null> {
     return this.#inTurn(() => this.#run(backend, way));
   }
 
-  detour(vip: string, backends: readonly Endpoint[]): Promise<string | null> {
+  detour(vip: string, backends: readonly AddressPort[]): Promise<string | null> {
     return this.#inTurn(async () => {
       await this.#enableForwarding(ipFamily(vip) ?? 4);
       const addresses = [...new Set(backends.map(({ address }) => address))];
@@ -169,7 +164,7 @@ class TunSelfTest implements SelfTest {
     });
   }
 
-  bypassesFirewall(vip: Endpoint, backend: Endpoint): Promise<string | null> {
+  bypassesFirewall(vip: AddressPort, backend: AddressPort): Promise<string | null> {
     return this.#inTurn(() => this.#bypassed(vip, backend));
   }
 
@@ -178,7 +173,7 @@ class TunSelfTest implements SelfTest {
     return bytes !== null && routeTo(this.#route, bytes, null) !== null;
   }
 
-  async #bypassed(vip: Endpoint, translated: Endpoint): Promise<string | null> {
+  async #bypassed(vip: AddressPort, translated: AddressPort): Promise<string | null> {
     const chain = await this.#firewall.chainBypassed(vip, translated);
     return chain === null ? null : closed(vip.port, `chain ${chain} has a rule for the VIP`);
   }
@@ -213,7 +208,7 @@ class TunSelfTest implements SelfTest {
     if (this.#isClosed) throw new Error('the agent is stopping');
   }
 
-  async #run(backend: Endpoint, { kind, port }: Path): Promise<string | null> {
+  async #run(backend: AddressPort, { kind, port }: Path): Promise<string | null> {
     const family = ipFamily(backend.address) ?? 4;
     // Check separately for a bridge on the way to the backend that would break forwarding. The
     // synthetic client arrives on its own interface, so it would not run into that fault.
@@ -269,7 +264,7 @@ class TunSelfTest implements SelfTest {
     return rows;
   }
 
-  async #portOf({ address, port }: Endpoint): Promise<number> {
+  async #portOf({ address, port }: AddressPort): Promise<number> {
     const at = this.#targets.findIndex((each) => each.address === address && each.port === port);
     if (at >= 0 && this.#check.verify()) return at + 1;
     if (at < 0) this.#targets = [...this.#targets, { address, port }].slice(-MAX_TARGETS);
@@ -329,7 +324,7 @@ class TunSelfTest implements SelfTest {
   }
 }
 
-function planFor(server: Endpoint, { address, port }: Endpoint): ForwardPlan {
+function planFor(server: AddressPort, { address, port }: AddressPort): ForwardPlan {
   const backend = { name: SELF_TEST_DEVICE, address, port, weight: 1, mode: 'masquerade' } as const;
   return {
     ...server,
@@ -356,7 +351,7 @@ function answerTo(device: SelfTestDevice, syn: Segment): Segment | 'unreachable'
   return null;
 }
 
-export function selfTestRules(targets: readonly Endpoint[]): string {
+export function selfTestRules(targets: readonly AddressPort[]): string {
   const chains = ([4, 6] as const).map((family) => {
     const ip = family === 4 ? 'ip' : 'ip6';
     const { device } = ADDRESSES[family];

@@ -9,6 +9,7 @@ import { type Millis, systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { inSlices, mapping, type Work } from '../../base/slices.ts';
+import type { OrderedMember } from '../../lb/kernel/orders.ts';
 import type { ForwardCount, Forwarder, ForwardPlan, RelayMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
@@ -25,12 +26,6 @@ import type { HandshakeCount, HandshakeDetails } from './handshakes.ts';
 import { FrontendFlag, type ProbeCounts, SLOTS } from './layout.ts';
 import { Relay, type RelayEnd } from './relay.ts';
 import { type HostedPlan, RELAY_TABLE, refusesClients, relayTable } from './rules.ts';
-
-interface OrderedMember {
-  readonly key: string;
-  readonly weight: number;
-  readonly isLast?: boolean;
-}
 
 type Orders = readonly (readonly number[])[];
 

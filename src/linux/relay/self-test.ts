@@ -17,7 +17,7 @@
 
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
-import { inSubnet, ipFamily } from '../../base/ip.ts';
+import { type AddressPort, inSubnet, ipFamily } from '../../base/ip.ts';
 import type { Prng } from '../../base/prng.ts';
 import { serial } from '../../base/serial.ts';
 import type { Declined, Path, ReturnProbe, SelfTest } from '../../lb/ports.ts';
@@ -53,11 +53,6 @@ export interface RelaySelfTestDeps {
    * program, for example because it was reset or rebooted, which explains a failed test.
    */
   readonly isAgentDown?: (address: string) => boolean;
-}
-
-interface Endpoint {
-  readonly address: string;
-  readonly port: number;
 }
 
 /** When the probe is sent. It is repeated, so that one lost packet does not fail the test. */
@@ -116,7 +111,7 @@ export function createRelaySelfTest(
 async function probeMember(
   { clock, random, relay, isAgentDown }: RelaySelfTestDeps,
   route: NetlinkSocket,
-  { address }: Endpoint,
+  { address }: AddressPort,
   { vip = '', link = '', macs = [], port }: Path,
 ): Promise<Outcome> {
   const index = interfaceIndex(link);

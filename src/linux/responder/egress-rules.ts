@@ -4,6 +4,7 @@ import type { Millis } from '../../base/clock.ts';
 import { canonicalIp } from '../../base/ip.ts';
 import type { EgressRule } from '../../vip/responder.ts';
 import { setMark } from '../gateway/marks.ts';
+import { chain } from '../nftables/chain-text.ts';
 import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
 import { declareSet } from '../nftables/sets.ts';
 import { FIRST_REPLY_PORT, REPLY_PROTOCOLS } from './open-ports.ts';
@@ -60,9 +61,7 @@ export function egressScript(rules: readonly EgressRule[]): EgressScript {
     ],
     ['postrouting', `type nat hook postrouting priority ${SNAT_PRIORITY};`, rules.map(selection)],
   ];
-  const body = chains.map(([name, hook, lines]) => {
-    return `  chain ${name} {\n${[hook, ...lines].map((line) => `    ${line}\n`).join('')}  }\n`;
-  });
+  const body = chains.map(([name, hook, lines]) => chain(name, [hook, ...lines]));
   return {
     text: replaceTable('inet', [...rules.map(podSet), ...body].join(''), EGRESS_TABLE),
     ruleCount: chains.reduce((sum, [, , lines]) => sum + lines.length, 0),

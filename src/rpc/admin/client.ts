@@ -4,9 +4,9 @@
  */
 
 import { lstatSync } from 'node:fs';
-import { connect } from 'node:net';
 import { agentHints } from '../../base/agent-hints.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
+import { probeUnixSocket } from '../../base/unix-probe.ts';
 import { type AdminConnection, type AdminOptions, agentDown } from './connection.ts';
 
 export { type AdminConnection, type AdminOptions, agentDown };
@@ -18,24 +18,12 @@ export { type AdminConnection, type AdminOptions, agentDown };
  *   agent's errors
  */
 export async function connectAdmin(options: AdminOptions): Promise<AdminConnection> {
-  await probeSocket(options.socketPath);
+  // A plain connection gives an error code if the socket is not listening or not accessible,
+  // whereas gRPC describes these failures only in text.
+  const error = await probeUnixSocket(options.socketPath);
+  if (error !== null) throw connectError(error, options.socketPath);
   const { adminCalls } = await import('./calls.ts');
   return adminCalls(options);
-}
-
-/**
- * Checks that the socket is listening and accessible. A plain connection gives an error code for
- * these failures, whereas gRPC describes them only in text.
- */
-function probeSocket(socketPath: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const socket = connect({ path: socketPath });
-    socket.once('connect', () => {
-      socket.destroy();
-      resolve();
-    });
-    socket.once('error', (error) => reject(connectError(error, socketPath)));
-  });
 }
 
 /** For users who are neither root nor in the socket's group. */

@@ -3,10 +3,11 @@
  * user have full access, the group has read access, and other users get an error.
  */
 import { chmodSync, chownSync, lstatSync, mkdirSync, unlinkSync } from 'node:fs';
-import { connect, createServer, type Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { dirname } from 'node:path';
 import { Server, ServerCredentials } from '@grpc/grpc-js';
 import { errorCode, OperatingError } from '../../base/errors.ts';
+import { probeUnixSocket } from '../../base/unix-probe.ts';
 import type { Role } from '../../cluster/permissions.ts';
 import { MAX_ADMIN_BYTES } from '../limits.ts';
 import type { Refusals } from '../refusals.ts';
@@ -111,30 +112,20 @@ function grant(path: string, gid: number | null): void {
 
 /** Removes the socket file that a killed agent has left. Throws if an agent still listens there. */
 async function removeStale(path: string): Promise<void> {
-  const found = await probeSocket(path);
-  if (found === 'ENOENT') return;
-  if (found === 'ECONNREFUSED' && lstatSync(path).isSocket()) {
+  const error = await probeUnixSocket(path);
+  const code = errorCode(error);
+  if (code === 'ENOENT') return;
+  if (code === 'ECONNREFUSED' && lstatSync(path).isSocket()) {
     unlinkSync(path);
     return;
   }
-  if (found !== 'connected') throw listenError(path, new Error(found));
+  if (error !== null) throw listenError(path, error);
   throw new OperatingError({
     code: 'agent-running',
     message: `another agent already answers on ${path}`,
     hint: 'stop it (`systemctl stop holdfast`), or give this one another --data-dir',
     podHint: 'remove its pod from this node, or give this one another --data-dir',
     facts: { path },
-  });
-}
-
-function probeSocket(path: string): Promise<string> {
-  return new Promise((resolve) => {
-    const socket = connect({ path });
-    socket.once('connect', () => {
-      socket.destroy();
-      resolve('connected');
-    });
-    socket.once('error', (error) => resolve(errorCode(error) ?? error.message));
   });
 }
 

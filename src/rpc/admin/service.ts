@@ -14,7 +14,7 @@ import { type Access, mayCall, type Role } from '../../cluster/permissions.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { OfferedService } from '../member-servers.ts';
 import { toStatus } from '../operating-errors.ts';
-import { sameBytes } from '../raft/service.ts';
+import { rawMethod } from '../raft/service.ts';
 import { copyKey, forwardedKey } from '../unary.ts';
 import { rightsHint } from './client.ts';
 import { wireOf, writingStatus } from './codec.ts';
@@ -51,18 +51,7 @@ export interface Caller {
  * gRPC. It can then answer an undecodable request with a descriptive error.
  */
 const definition: ServiceDefinition = Object.fromEntries(
-  operationNames.map((name) => [
-    name,
-    {
-      path: wireOf(name).path,
-      requestStream: false,
-      responseStream: false,
-      requestSerialize: sameBytes,
-      requestDeserialize: (bytes: Buffer): Uint8Array => bytes,
-      responseSerialize: sameBytes,
-      responseDeserialize: (bytes: Buffer): Uint8Array => bytes,
-    },
-  ]),
+  operationNames.map((name) => [name, { ...rawMethod, path: wireOf(name).path }]),
 );
 
 export function adminService(forwarder: Forwarder, caller: Caller): OfferedService {

@@ -20,7 +20,7 @@ import { plainAddress } from '../../base/ip.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { MAX_JOIN_BYTES } from '../limits.ts';
 import { toStatus } from '../operating-errors.ts';
-import { sameBytes } from '../raft/service.ts';
+import { rawMethod } from '../raft/service.ts';
 import type { Refusals } from '../refusals.ts';
 import { AddressBuckets } from '../tls/handshake-gate.ts';
 import { fromJoinRequest, toJoinReply } from './codec.ts';
@@ -62,15 +62,7 @@ export class JoinServer {
     });
     this.#server.addService(
       {
-        join: {
-          path: JoinService.join.path,
-          requestStream: false,
-          responseStream: false,
-          requestSerialize: sameBytes,
-          requestDeserialize: (bytes: Buffer): Uint8Array => bytes,
-          responseSerialize: sameBytes,
-          responseDeserialize: (bytes: Buffer): Uint8Array => bytes,
-        },
+        join: { ...rawMethod, path: JoinService.join.path },
       },
       {
         join: (call: ServerUnaryCall<Uint8Array, Uint8Array>, done: sendUnaryData<Uint8Array>) => {

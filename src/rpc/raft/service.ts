@@ -10,8 +10,9 @@ export function sameBytes(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
-const raw = {
-  requestStream: true,
+/** The definition of a unary gRPC method, without its path, whose messages are left as bytes. */
+export const rawMethod = {
+  requestStream: false,
   responseStream: false,
   requestSerialize: sameBytes,
   requestDeserialize: (bytes: Buffer): Uint8Array => bytes,
@@ -20,8 +21,8 @@ const raw = {
 } as const;
 
 export const raftService = {
-  log: { ...raw, path: RaftService.log.path },
-  snapshot: { ...raw, path: RaftService.snapshot.path },
+  log: { ...rawMethod, requestStream: true, path: RaftService.log.path },
+  snapshot: { ...rawMethod, requestStream: true, path: RaftService.snapshot.path },
 } as const satisfies Record<Exclude<MessageClass, 'control'>, unknown>;
 
 /** The answer to every stream: an empty message. */
