@@ -404,7 +404,7 @@ export interface ReportRequest {
   address: string;
   certExpires: string;
   macs: string[];
-  /** Those of `macs` that the relay does not use. Empty before format 11. */
+  /** Those of `macs` that the relay does not use. */
   poolMacs: string[];
 }
 
@@ -421,7 +421,7 @@ export interface Observation {
   address: string;
   reached: boolean;
   reason: string;
-  /** Identifies the reason. Absent before state format 7. */
+  /** Identifies the reason. */
   code?:
     | string
     | undefined;

@@ -58,7 +58,7 @@ export interface JoinReply {
   awaitsFirstServer?:
     | boolean
     | undefined;
-  /** The state format that every member supports. Absent before format 8. */
+  /** The state format that every member supports. */
   formatVersion?: number | undefined;
 }
 

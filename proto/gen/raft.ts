@@ -58,10 +58,10 @@ export interface RaftMessage {
     | { $case: "timeoutNow"; value: Release }
     | { $case: "leaseRelease"; value: Release }
     | //
-    /** Sent only in answer to a HistoryReport, so no older member receives it. */
+    /** Sent only in answer to a HistoryReport. */
     { $case: "divergence"; value: DivergenceNotice }
     | undefined;
-  /** With every reply since 0.10.0. In a DivergenceNotice, the report that it answers. */
+  /** With every reply. In a DivergenceNotice, the report that it answers. */
   history: HistoryReport | undefined;
 }
 
@@ -99,7 +99,7 @@ export interface VoteReply {
   preVote: boolean;
   granted: boolean;
   promiseRemainingMs: number;
-  /** How long the voter has been without a leader. Versions before 0.6.0 leave it at 0. */
+  /** How long the voter has been without a leader. */
   leaderlessMs: number;
 }
 
@@ -138,7 +138,7 @@ export interface Heartbeat {
   notice: GrantNotice | undefined;
 }
 
-/** src/raft/message.ts explains the fields. Older members ignore it. */
+/** src/raft/message.ts explains the fields. */
 export interface GrantNotice {
   kind: string;
   keep: string[];
@@ -164,14 +164,14 @@ export interface GrantRequest {
   askedAt: number;
   applied: number;
   refuses: string[];
-  /** Absent before state format 8, and without a connection to Kubernetes. */
+  /** Absent without a connection to Kubernetes. */
   proxy: ProxyReport | undefined;
   poolRanks: PoolRank[];
   vips: VipReport | undefined;
   usesConntrack?: boolean | undefined;
 }
 
-/** How many BGP sessions a member lacks. Sent since state format 8. */
+/** How many BGP sessions a member lacks. */
 export interface RouteRank {
   current: number;
   asHolder: number;
@@ -195,7 +195,7 @@ export interface HeartbeatReply {
   round: number;
   eligible: boolean;
   reason: string;
-  /** Identifies the reason. Absent before state format 7. */
+  /** Identifies the reason. */
   code?: string | undefined;
   grantRequest:
     | GrantRequest

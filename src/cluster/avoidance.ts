@@ -127,7 +127,7 @@ export interface Rules {
  * What the leader tells the members about a node that is down. Each member then probes that node
  * itself. `avoided` lists the dead endpoints whose new connections are to be dropped. A member
  * normally ignores that list, and computes its own from its copy of the Services' endpoints. It
- * uses the leader's list only if it has no such copy, or runs Holdfast 0.7.0.
+ * uses the leader's list only if it has no such copy.
  */
 export interface NodePlan extends Kubelet, Pick<Rules, 'avoided' | 'resetPods' | 'resetHosts'> {
   readonly node: string;

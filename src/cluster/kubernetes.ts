@@ -88,11 +88,11 @@ export interface ControllerReport {
   readonly nodesWithoutMember?: readonly string[];
   /** The Nodes whose `kubectl drain` Holdfast is delaying. Present only with `--hold-drain`. */
   readonly heldDrains?: readonly string[];
-  /** The first few. Absent if there are none, or if the leader runs 0.12.0 or earlier. */
+  /** The first few. Absent if there are none. */
   readonly ambiguousMembers?: readonly AmbiguousMember[];
   /**
    * The first few Services that have grown past the limit on ports, each with the ports that its
-   * VIP drops. Absent if there are none, or if the leader runs 0.12.0 or earlier.
+   * VIP drops. Absent if there are none.
    */
   readonly closedPorts?: readonly { readonly service: string; readonly ports: string }[];
   /** Absent in a cluster without Cilium, or if the leader runs 0.13.0 or earlier. */

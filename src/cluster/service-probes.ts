@@ -51,7 +51,7 @@ export interface ProbeReply {
 
 /** The host that answers ARP or NDP for an address. */
 export interface Answerer {
-  /** The answering host's MAC. It is empty if the probe was run by a member of version 0.10.0. */
+  /** The answering host's MAC. It is empty if the member that ran the probe sent no valid one. */
   readonly mac: string;
   /** The member or Node that has this MAC. */
   readonly host?: string;

@@ -75,8 +75,7 @@ export function subjectOf({ address, pool }: PathVip): string {
 /**
  * What `holder` may forward to another member for this VIP, according to the test results.
  *
- * @param paths undefined until the first test, which runs only once all members support it. Until
- *   then everything may be forwarded, so that forwarding does not stop during an upgrade.
+ * @param paths undefined until the cluster's first test. Until then, everything may be forwarded.
  */
 export function pathBetween(
   paths: readonly LinkPaths[] | undefined,

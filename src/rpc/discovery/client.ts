@@ -41,7 +41,7 @@ export interface Watch {
  * takes precedence over an unreachable member.
  *
  * @throws OperatingError `peer-unreachable`, `not-holdfast`, `ca-hash-mismatch`,
- *   `certificate-time`, `version-too-old`, `bad-answer`, and the member's errors (`token-…`, …)
+ *   `certificate-time`, `bad-answer`, and the member's errors (`token-…`, …)
  */
 export async function askApiServers(options: AskOptions): Promise<ApiServers> {
   const failures: OperatingError[] = [];
@@ -120,13 +120,13 @@ function requestServers(
   const context = createSecureContext({ ca: [], minVersion: 'TLSv1.3' });
   const secure = beginTls(socket, context, [serversProtocol]);
   secure.on('error', (error) => {
-    const isOlder = errorCode(error)?.includes('NO_APPLICATION_PROTOCOL') === true;
-    end(isOlder ? versionTooOldError(address) : unreachable(address, describeSocketError(error)));
+    const isRefused = errorCode(error)?.includes('NO_APPLICATION_PROTOCOL') === true;
+    end(isRefused ? badAnswer(address) : unreachable(address, describeSocketError(error)));
   });
   secure.once('secureConnect', () => {
     const refusal = judge(chainOf(secure));
     if (refusal !== null) end(refusal);
-    else if (secure.alpnProtocol !== serversProtocol) end(versionTooOldError(address));
+    else if (secure.alpnProtocol !== serversProtocol) end(badAnswer(address));
     else secure.write(`${JSON.stringify({ token, ports, ...(watch && { watch: true }) })}\n`);
   });
   let isWatching = false;
@@ -187,14 +187,6 @@ function noMemberAnswered(failures: readonly OperatingError[]): OperatingError {
     code: 'peer-unreachable',
     message: `no member answers: ${each || 'none is known'}`,
     hint: 'check that the agents are running and that their port is reachable',
-  });
-}
-
-function versionTooOldError(address: string): OperatingError {
-  return new OperatingError({
-    code: 'version-too-old',
-    message: `the member at ${address} runs a version that does not support \`holdfast local\``,
-    hint: 'install the same version there first',
   });
 }
 

@@ -1,6 +1,6 @@
 /**
  * What `status` and `service check` say when Kubernetes' own objects or settings make clients fail.
- * The speaker n3 runs 0.12.0, and must show the same findings as the other members.
+ * The speaker n3 runs the latest release, and must show the same findings as the other members.
  */
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -110,19 +110,19 @@ test('a member of another cluster never receives the token', patience, async (t)
   assert.deepEqual(heard, []);
 });
 
-test('a member without this protocol is reported as too old', patience, async (t) => {
+test('a server without this protocol gives a bad answer', patience, async (t) => {
   const { cluster, caHash } = await clusterOf();
   const { certificate, key } = await cluster.material('old');
-  const older = createTlsServer({ cert: certificate, key, ALPNProtocols: ['h2'] });
-  await new Promise<void>((resolve) => older.listen(0, '127.0.0.1', resolve));
+  const other = createTlsServer({ cert: certificate, key, ALPNProtocols: ['h2'] });
+  await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve));
   t.after(async () => {
-    older.close();
+    other.close();
     await cluster.close();
   });
-  const members = [`127.0.0.1:${(older.address() as AddressInfo).port}`];
+  const members = [`127.0.0.1:${(other.address() as AddressInfo).port}`];
 
   await assert.rejects(askApiServers({ members, token, caHash, clock }), {
-    code: 'version-too-old',
+    code: 'bad-answer',
   });
 });
 
