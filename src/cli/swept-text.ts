@@ -1,19 +1,12 @@
 /** Formats what `cleanup` and `reset` have done, one line per item. */
 import { abridged } from '../base/words.ts';
+import type { Swept } from '../linux/cleanup.ts';
 
 const spreadingText =
   "kept the Service VIP responder, which passes spread Services' connections on to their nodes; " +
   '`holdfast cleanup --host` removes it';
 
-export function sweptText(done: {
-  readonly removed: readonly string[];
-  readonly restored?: readonly string[];
-  readonly failed?: readonly string[];
-  readonly inUse?: readonly string[];
-  readonly mute?: readonly string[];
-  readonly kept?: readonly string[];
-  readonly isSpreading?: true;
-}): string {
+export function sweptText(done: Swept): string {
   const { removed, restored = [], failed = [], inUse = [], mute = [], kept = [] } = done;
   const lines = [
     ...removed.map((what) => `removed ${what}`),

@@ -16,7 +16,7 @@ import {
 } from './kubernetes/kube-vip-settings.ts';
 import {
   containersOf,
-  Field,
+  type Field,
   integerOf,
   kindOf,
   namespaceOf,
@@ -66,10 +66,6 @@ export interface Installation {
   readonly duties: readonly string[];
   /** The fields, such as `nodeSelector`, that keep kube-vip's pods off some nodes. */
   readonly nodeLimits: readonly Field[];
-}
-
-export function parseKubeVip(document: unknown, file: string): KubeVip {
-  return readKubeVip([new Field(document, file)], file);
 }
 
 /**

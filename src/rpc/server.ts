@@ -6,15 +6,11 @@
 
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import type { Clock } from '../base/clock.ts';
 import { plainAddress } from '../base/ip.ts';
-import type { Logger } from '../base/log.ts';
-import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import type { Operations } from '../cluster/operations.ts';
 import type { PeerAddress, Transport } from '../cluster/ports.ts';
 import type { TimeAlarm } from '../pki/inspect.ts';
-import type { Message } from '../raft/message.ts';
 import type { NodeId } from '../raft/types.ts';
 import { type HostPort, parseHostPort } from './address.ts';
 import { Forwarder } from './admin/leader-forwarder.ts';
@@ -27,18 +23,12 @@ import { JoinServer } from './join/server.ts';
 import { type Listener, openListener } from './listener.ts';
 import { MemberServers } from './member-servers.ts';
 import type { TransportCounters } from './raft/counters.ts';
-import type { MembershipNotice } from './raft/plain-stream.ts';
 import { raftService } from './raft/service.ts';
-import { type PeerView, RaftTransport } from './raft/transport.ts';
+import { type PeerView, RaftTransport, type RaftTransportOptions } from './raft/transport.ts';
 import { Refusals } from './refusals.ts';
 import { defaultGateLimits, type GateLimits } from './tls/handshake-gate.ts';
 import { NodeTls, type TlsMaterial } from './tls/material.ts';
-import {
-  isEndorsedByVoter,
-  type Judgement,
-  type MembershipLookup,
-  type PeerIdentity,
-} from './tls/peer-identity.ts';
+import { isEndorsedByVoter, type Judgement, type PeerIdentity } from './tls/peer-identity.ts';
 
 /**
  * How many source addresses of members' connections are remembered. Handshakes from these addresses
@@ -46,16 +36,9 @@ import {
  */
 const MAX_SEEN_ADDRESSES = 192;
 
-export interface RpcOptions {
+export interface RpcOptions extends Omit<RaftTransportOptions, 'tls' | 'onTimeAlarm'> {
   readonly listen: HostPort;
-  /** `host:port` at which peers reach this node. */
-  readonly advertise: string;
   readonly material: TlsMaterial;
-  readonly clock: Clock;
-  readonly random: Prng;
-  readonly log: Logger;
-  /** Looks up a node ID in the current replicated state. */
-  readonly membershipOf: MembershipLookup;
   readonly voterNames?: () => readonly string[];
   /**
    * This node's own handlers. If one fails with `not-leader`, the request is forwarded to the
@@ -72,23 +55,12 @@ export interface RpcOptions {
     readonly peerOf: LocalPeerOf;
     readonly gid: number | null;
   } | null;
-  readonly deliver: (message: Message) => void;
-  readonly onUnreachable: (id: NodeId) => void;
-  /** A stream to this peer broke, or an attempt to open one failed. */
-  readonly onLinkFailure?: (id: NodeId) => void;
-  /** This peer has refused a connection because this node is not one of its members. */
-  readonly onRemovalNotice?: (
-    from: NodeId,
-    notice: MembershipNotice,
-    backers: readonly NodeId[],
-  ) => void;
   /**
    * Confirms that this node is the leader. Only then is `membershipOf` sure to know every member
    * that has been admitted. Resolves with the leader's backers, which are the leader itself and the
    * members that currently cannot vote for another leader.
    */
   readonly confirmBackers?: () => Promise<readonly NodeId[]>;
-  readonly onSnapshotResult: (id: NodeId, ok: boolean) => void;
   /**
    * A member was accepted because it has the key that the cluster has recorded for it, although its
    * certificate is expired or not yet valid.

@@ -378,6 +378,7 @@ export const rules: readonly Rule[] = [
     may: ['services/controller/account.ts', 'services/resources', 'zod'],
     why: 'the chart installs the permissions and the CRDs that the controller uses',
   },
+  { path: 'cli/swept-text.ts', may: ['type linux/cleanup.ts'], why: 'prints what was removed' },
   {
     path: 'cli/offline.ts',
     may: ['storage', 'linux', 'vip'],

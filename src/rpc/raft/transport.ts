@@ -47,6 +47,7 @@ export interface RaftTransportOptions {
   readonly clock: Clock;
   readonly random: Prng;
   readonly log: Logger;
+  /** Looks up a node ID in the current replicated state. */
   readonly membershipOf: MembershipLookup;
   /** Called synchronously for each message. */
   readonly deliver: (message: Message) => void;

@@ -6,8 +6,8 @@ import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 import { parseHaproxy } from '../../../src/migration/haproxy.ts';
 import { parseKeepalived } from '../../../src/migration/keepalived.ts';
-import { parseKubeVip } from '../../../src/migration/kube-vip.ts';
 import { type OldTools, planOf, withMembers } from '../../../src/migration/plan.ts';
+import { parseKubeVip } from './planned.ts';
 
 const nothing: OldTools = { keepalived: null, haproxy: null, kubeVip: null };
 

@@ -4,6 +4,8 @@ import type { FrontendSpec } from '../../../src/cluster/spec/spec.ts';
 import { validPlan } from '../../../src/migration/cli/review.ts';
 import { parseHaproxy } from '../../../src/migration/haproxy.ts';
 import { parseKeepalived } from '../../../src/migration/keepalived.ts';
+import { type KubeVip, readKubeVip } from '../../../src/migration/kube-vip.ts';
+import { Field } from '../../../src/migration/kubernetes/manifest.ts';
 import { parseNginx } from '../../../src/migration/nginx.ts';
 import type { Plan } from '../../../src/migration/plan.ts';
 
@@ -39,4 +41,8 @@ export function endpoints({ backends }: FrontendSpec): readonly string[] {
   return backends.static.map(
     (each) => `${each.address}:${each.port}${each.backup ? ' backup' : ''}`,
   );
+}
+
+export function parseKubeVip(document: unknown, file: string): KubeVip {
+  return readKubeVip([new Field(document, file)], file);
 }

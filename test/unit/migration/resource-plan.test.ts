@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import type { ResourcePlan } from '../../../src/migration/cli/kubernetes/resources.ts';
-import { parseKubeVip } from '../../../src/migration/kube-vip.ts';
 import { nodeSubnets } from '../../../src/migration/kubernetes/link-findings.ts';
 import { parsePool } from '../../../src/services/resources/parse.ts';
 import { command } from '../cli/world.ts';
+import { parseKubeVip } from './planned.ts';
 
 function object(kind: string, spec: object, name = 'edge'): object {
   return { kind, metadata: { name }, spec };
