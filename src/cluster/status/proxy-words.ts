@@ -34,10 +34,12 @@ export function absentProxyRemedy(proxy: ServiceProxy | undefined): string {
 
 /**
  * To be appended to a text that suspects a NetworkPolicy of rejecting the members' probes. The
- * usual rule with `ipBlock` does not help under Cilium, whose CIDR rules do not match nodes.
+ * usual rule with `ipBlock` does not help under Cilium, whose CIDR rules do not match nodes. And a
+ * probe that one node forwards through Cilium's tunnel to another's pod counts as from `world`.
  */
 export function policyAdvice(proxy: ServiceProxy | undefined): string {
   return proxy?.hasCilium
-    ? '; a CiliumNetworkPolicy with fromEntities: [remote-node] admits the probes'
+    ? '; a CiliumNetworkPolicy with fromEntities: [remote-node] admits the probes, ' +
+        "but a Cluster Service in Cilium's tunnel mode also needs world"
     : '';
 }

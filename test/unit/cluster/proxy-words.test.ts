@@ -48,7 +48,10 @@ test('wherever Cilium runs, unanswered probes lead to a CiliumNetworkPolicy', ()
     { failures: [{ ...failure, isIpv6: false, isGeneral: true }], silent: [] },
   ]) {
     for (const proxy of [cilium, { ...kubeProxy, hasCilium: true }])
-      assert.match(warningsOf({ probes }, proxy), /CiliumNetworkPolicy with fromEntities/);
+      assert.match(
+        warningsOf({ probes }, proxy),
+        /fromEntities: \[remote-node\].* also needs world/,
+      );
     assert.doesNotMatch(warningsOf({ probes }, kubeProxy), /CiliumNetworkPolicy/);
   }
 });
