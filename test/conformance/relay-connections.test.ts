@@ -6,7 +6,7 @@ import { after, before, test } from 'node:test';
 import { attachTcxFirst, queryTcx, Tcx } from '../../src/linux/bpf/syscall.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { until } from '../lab/harness/clock.ts';
-import { dropUnknownFlows } from '../lab/harness/cni-rules.ts';
+import { dropUnknownFlows, masqueradeAtInterface } from '../lab/harness/cni-rules.ts';
 import { loadForeignProgram } from './foreign-program.ts';
 import { run } from './netns.ts';
 import {
@@ -173,6 +173,22 @@ for (const family of [4, 6] as const) {
     }
     for (const [error] of await Promise.all(errors)) assert.equal(error.code, 'ECONNRESET');
   });
+
+  for (const member of ['follower', 'bridged'] as const) {
+    test(`a client behind eBPF masquerading on the ${member} host is reset, IPv${family}`, async () => {
+      const [port = 0, outside = 0] = newPorts();
+      const client = await lan.on(member, () =>
+        connect(addressOf('vip', family), FrontendPort.same, port),
+      );
+      const input = masqueradeAtInterface(port, outside);
+      await lan.on(member, () => execFileSync('nft', ['-f', '-'], { input }));
+
+      await assert.rejects(client.echo('anyone?'), { code: 'ECONNRESET' });
+
+      await lan.on(member, () => run('nft delete table inet cni'));
+      await onAll(`ss -K dport = ${port}`);
+    });
+  }
 
   test(`a holder on a bridge with br_netfilter balances and drains, IPv${family}`, async () => {
     await lan.moveVips('bridged');

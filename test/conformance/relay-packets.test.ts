@@ -152,7 +152,7 @@ for (const { family, net, slot } of [
     expect({}, TC_ACT_UNSPEC);
     setLease(false);
     expect({ source }, TC_ACT_UNSPEC, { ttl: 1 });
-    expect({ source, ttl: 15, sequence: 2 ** 30 }, TC_ACT_OK);
+    expect({ source, ttl: 15, sequence: 2 ** 30 }, TC_ACT_OK, { ttl: 1 });
   });
 
   test(`a packet that the holder has returned is offered to every member, IPv${family}`, () => {
@@ -160,7 +160,7 @@ for (const { family, net, slot } of [
     setLease(false);
     expect({ source, ttl: 17 }, TC_ACT_REDIRECT, { ttl: 16 });
     expect({ source, ttl: 15 }, TC_ACT_REDIRECT, { ttl: 14 });
-    expect({ source, ttl: 13 }, TC_ACT_OK);
+    expect({ source, ttl: 13 }, TC_ACT_OK, { ttl: 1 });
   });
 
   test(`a packet that skips a member in a change of order is not reset, IPv${family}`, () => {

@@ -113,15 +113,38 @@ static __always_inline int offer(struct __sk_buff *skb, struct packet *packet, _
   return next_hop ? redirect_to(skb, next_hop) : TC_ACT_SHOT;
 }
 
-static __always_inline int return_to_sender(struct __sk_buff *skb, struct packet *packet) {
-  if (packet->ttl <= 1) return deliver(skb, TAG_ACCEPTED);
-  set_ttl(skb, packet, packet->ttl > TTL_FIRST_RETURN ? TTL_FIRST_RETURN : packet->ttl - 1);
+static __always_inline void swap_macs(struct __sk_buff *skb, struct packet *packet) {
   bpf_skb_load_bytes(skb, 0, packet->arg.macs, sizeof(packet->arg.macs));
   bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_dest), packet->arg.macs[1], ETH_ALEN, 0);
   bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_source), packet->arg.macs[0], ETH_ALEN, 0);
+}
+
+static __always_inline int return_to_sender(struct __sk_buff *skb, struct packet *packet) {
+  if (packet->ttl <= 1) return deliver(skb, TAG_ACCEPTED);
+  set_ttl(skb, packet, packet->ttl > TTL_FIRST_RETURN ? TTL_FIRST_RETURN : packet->ttl - 1);
+  swap_macs(skb, packet);
   skb->priority = 0;
   tag_redirected(skb);
   return bpf_redirect(skb->ifindex, 0);
+}
+
+/*
+ * Suppose that a pod on n1 connected while n1 held the VIP, and that no member knows its packets
+ * now. n1's own reset does not reach the pod if the CNI masquerades in eBPF, as Cilium can, because
+ * the CNI translates only the replies that arrive on the interface. So the member that declined last
+ * gets a copy with TTL 1. It cannot return that copy, and resets the connection from outside.
+ */
+static __always_inline void ask_sender_to_reset(struct __sk_buff *skb, struct packet *packet) {
+  __u32 priority = skb->priority;
+
+  set_ttl(skb, packet, 1);
+  swap_macs(skb, packet);
+  skb->priority = 0;
+  tag_redirected(skb);
+  bpf_clone_redirect(skb, skb->ifindex, 0);
+  skb->tc_index = 0;
+  skb->priority = priority;
+  swap_macs(skb, packet);
 }
 
 static __always_inline enum origin origin_of(struct __sk_buff *skb, struct packet *packet) {
@@ -364,8 +387,11 @@ static __always_inline int dispatch(struct __sk_buff *skb, struct packet *packet
     add_exception(packet, frontend, BALANCED);
     return deliver(skb, TAG_BALANCED);
   }
-  if (route.member == NO_MEMBER)
-    return deliver(skb, is_mid_flow_without_lease(packet) ? TAG_DECLINED : TAG_ACCEPTED);
+  if (route.member == NO_MEMBER) {
+    if (!is_mid_flow_without_lease(packet)) return deliver(skb, TAG_ACCEPTED);
+    if (origin == RETURNED) ask_sender_to_reset(skb, packet);
+    return deliver(skb, TAG_DECLINED);
+  }
   if (origin == RETURNED) set_ttl(skb, packet, packet->ttl - 1);
   return offer(skb, packet, route.member);
 }

@@ -89,3 +89,22 @@ export const masquerading: readonly string[] = [
   ([program, pods]) =>
     `${program} -t nat -A POSTROUTING -s ${pods} ! -d ${pods} -j MASQUERADE --random-fully`,
 );
+
+/**
+ * An nftables script that treats the client with this source port as Cilium's `bpf.masquerade`
+ * treats a pod. The client's packets skip conntrack and leave from the port `outside`, and only
+ * the replies that arrive on eth0 are translated back.
+ */
+export function masqueradeAtInterface(port: number, outside: number): string {
+  return `table inet cni {
+  chain leaving {
+    type filter hook output priority raw;
+    tcp sport ${port} tcp sport set ${outside} notrack
+  }
+  chain arriving {
+    type filter hook prerouting priority raw;
+    iifname eth0 tcp dport ${outside} tcp dport set ${port} notrack
+  }
+}
+`;
+}
