@@ -23,9 +23,10 @@ export const deniedHere = 'connect denied by a policy on this host';
  * Whether this host forbade the connection before it sent a packet, as SELinux, AppArmor and
  * Landlock do. The errno alone does not show that, because a remote firewall that rejects an IPv6
  * connection causes EACCES too. Node.js names the local address only if connect() itself failed.
+ * EPERM does not count, because Cilium and Calico return it for a Service without endpoints.
  */
 export function isDenial(error: Error): boolean {
-  return ['EACCES', 'EPERM'].includes(errorCode(error) ?? '') && error.message.includes('- Local');
+  return errorCode(error) === 'EACCES' && error.message.includes('- Local');
 }
 
 /** @param timeoutMs applies to the handshake, and again to the exchange */

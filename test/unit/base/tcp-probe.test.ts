@@ -5,6 +5,7 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import { test } from 'node:test';
 import { type Clock, systemClock } from '../../../src/base/clock.ts';
 import {
+  isDenial,
   kernelAnswers,
   probeTcp,
   programAnswer,
@@ -25,6 +26,15 @@ test('a refused connection is an error, but shows that the kernel responds', asy
   const outcome = await probeTcp(systemClock(), target, LONG_MS);
   assert.deepEqual(outcome, { kind: 'error', code: 'ECONNREFUSED' });
   assert.equal(await kernelAnswers(systemClock(), target, LONG_MS), true);
+});
+
+test("neither a remote firewall nor a Service without endpoints is this host's policy", () => {
+  const failed = (code: string, where: string): Error =>
+    Object.assign(new Error(`connect ${code} 10.0.0.11:30080${where}`), { code });
+  const local = ' - Local (0.0.0.0:0)';
+  assert.equal(isDenial(failed('EACCES', local)), true);
+  assert.equal(isDenial(failed('EACCES', '')), false);
+  assert.equal(isDenial(failed('EPERM', local)), false);
 });
 
 test('a stall of the prober is not taken for a dead host', async (t) => {
