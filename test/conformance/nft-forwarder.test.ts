@@ -199,6 +199,26 @@ suite('a relayed VIP', () => {
     assert.doesNotMatch(connections(), / dst=10\.1\.0\.12 sport=\d+ dport=7000 /);
     for (const each of [...clients, ...servers]) 'destroy' in each ? each.destroy() : each.close();
   });
+
+  test('keeps the entry that a virtual switch has for a client in its own zone', async (t) => {
+    const vip = '10.1.0.14';
+    run('ip link set lo up');
+    run(`ip addr add ${vip}/32 dev lo`);
+    const rule = `type filter hook output priority raw; ip daddr ${vip} ct zone set 7;`;
+    run(`nft table ip switch { chain c { ${rule} }; }`);
+    t.after(() => run('nft delete table ip switch'));
+    await forwarder.set([plan(12, 1)]);
+    await using server = createServer().listen(6443, vip);
+    await once(server, 'listening');
+    const client = connect(6443, vip);
+    await once(client, 'connect');
+
+    await forwarder.release(vip, new Set([6443]));
+
+    const entries = connections();
+    client.destroy();
+    assert.match(entries, / dst=10\.1\.0\.14 sport=\d+ dport=6443 /);
+  });
 });
 
 suite('a backend that is reset', () => {

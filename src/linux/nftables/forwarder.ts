@@ -362,11 +362,12 @@ export class NftForwarder implements Forwarder {
  * Whether a connection's conntrack entry may be deleted when its VIP leaves this host. An entry
  * with DNAT may be, and so may an entry without any NAT, which the next packet recreates. An entry
  * with only source NAT must stay, because it belongs to a local pod's connection to the VIP's new
- * holder. Entries of closed connections are left to expire.
+ * holder. So must an entry without DNAT in another zone, with which a virtual switch such as Open
+ * vSwitch admits the replies to its pod. Entries of closed connections are left to expire.
  */
-function mayPass({ client, to, answers, returnsTo, state }: Connection): boolean {
+function mayPass({ client, to, answers, returnsTo, state, hasZone }: Connection): boolean {
   const isTranslated = !isSame(to, answers);
-  return state !== 'closed' && (isTranslated || isSame(client, returnsTo));
+  return state !== 'closed' && (isTranslated || (!hasZone && isSame(client, returnsTo)));
 }
 
 function isSame(one: Endpoint, other: Endpoint): boolean {
