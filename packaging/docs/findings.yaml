@@ -68,7 +68,7 @@ service-address-on-host: >-
 kube-proxy-strict-arp: >-
   No. Clients can reach a node that does not hold the VIP. Their connections then break, or fail if that node has no pod of a `Local` Service.
 conntrack-full: >-
-  No. The kernel drops new connections while the table is full.
+  No. The kernel drops new connections while the table is full, and the holder does not give up its VIPs for that reason.
 service-rp-filter: >-
   No, if the pool has clients in other subnets. Those clients get no answer from this holder.
 service-bridge: >-
