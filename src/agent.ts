@@ -11,7 +11,7 @@ import { warmUp } from './agent/warm-up/warm-up.ts';
 import { beat } from './agent/watchdog.ts';
 import { assemble } from './agent/wiring/assemble.ts';
 import type { AgentDeps, Components } from './agent/wiring/components.ts';
-import { checkRules } from './agent/wiring/rule-check.ts';
+import { checkRules, followServiceVips } from './agent/wiring/rule-check.ts';
 import { sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger } from './base/log.ts';
@@ -206,6 +206,7 @@ class Agent {
     c.standby.start();
     c.node.onView((view) => c.addresses.viewChanged(view));
     c.addresses.viewChanged(c.node.view());
+    followServiceVips(c);
     c.lb.start();
     c.node.onView((view) => c.unreachableMembers.viewChanged(view));
     c.monitors.start(version);

@@ -8,6 +8,7 @@ import { afterEach, suite, test } from 'node:test';
 import { silentLogger } from '../../src/base/log.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import {
+  admitServiceVips,
   checkForwarding,
   disableForwarding,
   enableForwarding,
@@ -86,6 +87,17 @@ for (const { family, ip, vip, other, target } of families) {
       assert.equal(run(`sysctl -n ${globals[4]}`), '0\n');
     });
 
+    test('a Service VIP is forwarded for as long as it exists', async () => {
+      translate(other);
+      await enableForwarding([vip], silentLogger);
+      await admitServiceVips(() => [other], silentLogger);
+      assertPasses(other);
+      assertBlocked(target);
+
+      await admitServiceVips(() => [], silentLogger);
+      assertBlocked(other);
+    });
+
     test('the filter goes when another program enables forwarding, and returns', async () => {
       translate(vip);
       await enableForwarding([vip], silentLogger);
@@ -147,6 +159,12 @@ test('interfaces that forward IPv4 by their own setting go on doing so', async (
   assertPasses('10.79.0.2');
   await disableForwarding();
   assertPasses('10.79.0.2');
+});
+
+test('a saved copy of the filter is removed from a host that needs none', async () => {
+  run('nft add table inet holdfast_transit');
+  await checkForwarding(silentLogger);
+  assert.doesNotMatch(run('nft list tables'), /holdfast/);
 });
 
 test('a bridge with br_netfilter still switches frames, but routes none', async () => {

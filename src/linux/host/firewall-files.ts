@@ -31,7 +31,7 @@ const MAX_FILE_BYTES = 64 * 2 ** 20;
  * Our tables are `holdfast`, and `holdfast_` with one of these suffixes. The prefix alone is not
  * enough, because an operator may have a table such as `holdfast_ports`.
  */
-const SUFFIXES = 'access|avoid|egress|forward|gateway|ipvs|kept|local|relay|trial';
+const SUFFIXES = 'access|avoid|egress|forward|gateway|ipvs|kept|local|relay|transit|trial';
 const OUR_TABLE = new RegExp(`^[ \\t]*table +\\w+ +(holdfast(?:_(?:${SUFFIXES}))?) *\\{`, 'gm');
 const INCLUDE = /^[ \t]*include[ \t]+"([^"\n]+)"/gm;
 

@@ -46,6 +46,8 @@ const GLOBAL: Readonly<Record<IpFamily, string>> = {
  * frontend has changed, because its established connections continue.
  */
 const destinations = new Set<string>();
+let serviceVips = (): readonly string[] => [];
+let needsFilter = false;
 const keepFilter = keepTable('inet', TRANSIT_TABLE);
 const inTurn = serial();
 
@@ -70,9 +72,22 @@ export async function enableForwarding(addresses: readonly string[], log: Logger
   });
 }
 
-/** Call after another program may have changed interfaces, their settings or the ruleset. */
+/**
+ * Lets the connections to Service VIPs pass the filter too. A Kubernetes node normally forwards
+ * for everyone, but some CNIs enable that only when the node gets its first pod. Call this again
+ * whenever the VIPs may have changed. They are listed only on a host that has the filter.
+ */
+export async function admitServiceVips(list: () => readonly string[], log: Logger): Promise<void> {
+  serviceVips = list;
+  if (needsFilter) await checkForwarding(log);
+}
+
+/**
+ * Call after another program may have changed interfaces, their settings or the ruleset. This also
+ * removes a copy of the filter that a saved ruleset has brought to a host that needs none.
+ */
 export function checkForwarding(log: Logger): Promise<void> {
-  return inTurn(() => (destinations.size === 0 ? undefined : reconcile(log)));
+  return inTurn(() => reconcile(log));
 }
 
 /** Undoes {@link enableForwarding}, after any change that is still in progress. */
@@ -107,11 +122,13 @@ async function reconcile(log: Logger): Promise<void> {
     families.has(family) && ['0', OURS].includes(readSetting(GLOBAL[family]));
   const ipv4On = needs(4) ? linksToOpen() : [];
   const ipv6Except = needs(6) ? forcedLinks() : null;
-  const bridges = ipv4On.length > 0 || ipv6Except !== null ? listBridges() : [];
+  const isFiltered = { 4: ipv4On.length > 0, 6: ipv6Except !== null };
+  needsFilter = isFiltered[4] || isFiltered[6];
+  const bridges = needsFilter ? listBridges() : [];
+  const ours = needsFilter ? [...new Set([...destinations, ...serviceVips()])] : [];
+  const admitted = ours.filter((address) => isFiltered[ipFamily(address) ?? 4]);
   try {
-    await keepFilter(
-      forwardFilterScript({ destinations: [...destinations], ipv4On, ipv6Except, bridges }),
-    );
+    await keepFilter(forwardFilterScript({ destinations: admitted, ipv4On, ipv6Except, bridges }));
   } catch (error) {
     if (!tableExists('inet', TRANSIT_TABLE)) closeAll();
     throw error;

@@ -31,7 +31,8 @@ before(async () => {
   [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
   for (const host of lab.hosts) host.agentWrapper = asUnit([host.directory]);
   [api] = await Promise.all([KubeApi.start(lab.client), ApiServer.startAll(lab.hosts)]);
-  for (const host of lab.hosts) await host.exec(['sysctl', 'net.ipv4.ip_forward=1']);
+  // n2 is a node without pods whose CNI has not enabled forwarding yet. It holds VIPs all the same.
+  for (const host of [n1, n3]) await host.exec(['sysctl', 'net.ipv4.ip_forward=1']);
   for (const { name, address } of [...lab.hosts, { name: 'misnamed', address: '10.77.0.99' }]) {
     const status = { addresses: [{ type: 'InternalIP', address }] };
     await api.call('POST', '/api/v1/nodes', { metadata: { name }, status });
