@@ -152,10 +152,11 @@ export class AddressChoice {
         : leased;
     }
     if (remembered !== undefined) return remembered;
-    const awaited = pools
+    const reserved = pools
       .flatMap((pool) => this.#cursorOf(pool, family).reserved.find(this.#isFree) ?? [])
-      .flatMap((address) => this.#ledger.reservation(service, address) ?? []);
-    if (awaited[0] !== undefined) return awaited[0];
+      .map((address) => this.#ledger.reservation(service, address, true) ?? address);
+    if (reserved[0] !== undefined)
+      return reserved.find((it) => typeof it === 'string') ?? reserved[0];
     if (pools.length > 0) {
       const names = pools.map(({ name }) => name).join(', ');
       const why =

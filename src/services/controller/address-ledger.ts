@@ -179,9 +179,9 @@ export class AddressLedger {
   }
 
   /**
-   * Whether the Service must wait, because the address is reserved for a deleted Service of another
-   * namespace. The namespace that had a shared address first never waits. Nor does a Service whose
-   * status has the address, or one that has leased it from a DHCP server.
+   * Whether the address is reserved for a deleted Service of another namespace. No reservation
+   * applies to the namespace that had a shared address first, to a Service whose status has the
+   * address, or to one that has leased it from a DHCP server.
    */
   isReservedForOthers({ namespace, ingress }: Service, address: string): boolean {
     const records = this.#input.memory?.reservationsOf(address) ?? [];
@@ -191,9 +191,19 @@ export class AddressLedger {
     return !this.#input.pools.some((pool) => pool.dhcp && this.contains(pool, address));
   }
 
-  reservation(service: Service, address: string): Problem | null {
+  /**
+   * Why the Service must wait for a reserved address; null if it need not.
+   *
+   * @param isBrief whether the brief wait applies (address-memory.ts)
+   */
+  reservation(
+    service: Service,
+    address: string,
+    isBrief: boolean = this.#users.has(address),
+  ): Problem | null {
     if (!this.isReservedForOthers(service, address)) return null;
-    return reservedProblem(address, this.#input.memory?.reservationsOf(address) ?? []);
+    const endWallMs = this.#input.memory?.waitEndWallMs(address, isBrief);
+    return endWallMs === undefined ? null : reservedProblem(address, endWallMs);
   }
 
   /** The keys of the Services that had the address before this run, the earliest first. */

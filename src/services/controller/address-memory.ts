@@ -5,6 +5,11 @@
  * Reinstalling a chart deletes its Service for a moment. If a Service of another namespace has
  * requested that address and is waiting, it would get the address and its clients. So the address
  * of a deleted Service is *reserved* for the Service's namespace for a while.
+ *
+ * Two kinds of Service wait only briefly, because they are rarely after that Service's clients. One
+ * requests no address, and finds no other free one. Test runs that each have a namespace of their
+ * own would otherwise use up a small pool. The other joins an address that live Services still
+ * share, which its sharing key has always allowed it to do.
  */
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
@@ -25,6 +30,9 @@ import type { Service } from './service.ts';
  * more likely to know the new address than the former one.
  */
 const MOVE_BACK_WITHIN_MS = 24 * 3_600_000;
+
+/** The length of the brief wait. It still outlasts the reinstallation of a chart. */
+const BRIEF_RESERVATION_MS = 60_000;
 
 type Allocations = ReadonlyMap<string, Allocation>;
 
@@ -105,10 +113,18 @@ export class AddressMemory {
     return this.#reservations.get(address) ?? [];
   }
 
-  /** When the next reservation ends; undefined if there is none. */
+  /** When the full or the brief wait for the address ends; undefined if it is over. */
+  waitEndWallMs(address: string, isBrief: boolean): number | undefined {
+    const ends = this.reservationsOf(address).map((it) => it.reservedUntilWallMs ?? 0);
+    const end = Math.max(...ends) - (isBrief ? RESERVATION_MS - BRIEF_RESERVATION_MS : 0);
+    return end > this.#wallNowMs ? end : undefined;
+  }
+
+  /** When the next wait ends; undefined if there is none. */
   nextExpiryWallMs(): number | undefined {
-    const all = [...this.#reservations.values()].flat();
-    const ends = all.flatMap((it) => it.reservedUntilWallMs ?? []);
+    const ends = [...this.#reservations.keys()].flatMap(
+      (address) => this.waitEndWallMs(address, true) ?? this.waitEndWallMs(address, false) ?? [],
+    );
     return ends.length > 0 ? Math.min(...ends) : undefined;
   }
 

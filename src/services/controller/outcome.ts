@@ -5,7 +5,6 @@ import type { IpFamily } from '../../base/ip.ts';
 import { abridged } from '../../base/words.ts';
 import type { EgressReason } from '../../cluster/service-probes.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
-import type { FormerAddress } from '../../cluster/state/former-addresses.ts';
 import { type Allocation, selectionProblem } from '../../cluster/state/services.ts';
 import type { DhcpProblem } from './dhcp-pools.ts';
 import type { Condition } from './ingress.ts';
@@ -169,8 +168,7 @@ function retainedProblem({ name, deleted }: PoolSpec, address: string): Problem 
 }
 
 /** The Event is readable in another namespace, so it does not name the deleted Service. */
-export function reservedProblem(address: string, records: readonly FormerAddress[]): Problem {
-  const endWallMs = Math.max(...records.map((it) => it.reservedUntilWallMs ?? 0));
+export function reservedProblem(address: string, endWallMs: number): Problem {
   const end = new Date(endWallMs).toISOString().replace(/\.\d+/, '');
   const message =
     `${address} is reserved until ${end} for a deleted Service of another namespace; ` +

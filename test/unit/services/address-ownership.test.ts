@@ -8,7 +8,8 @@ import type { Service } from '../../../src/services/controller/service.ts';
 import { poolStatus } from '../../../src/services/resources/status.ts';
 import { high, low, type Options, type Pools, service, World } from './address-world.ts';
 
-const TEN_MINUTES_MS = 600_000;
+const MINUTE_MS = 60_000;
+const TEN_MINUTES_MS = 10 * MINUTE_MS;
 const vip = '10.0.0.1';
 const keyed = (key: string): Options => ({ annotations: { 'holdfast/sharing-key': key } });
 const owner = (options: Options = {}): Service => service('owner', { namespace: 'z', ...options });
@@ -64,8 +65,9 @@ test("another namespace's request waits while the owner is reinstalled", () => {
   const message = world.last?.outcomes[0]?.problem?.message ?? '';
   assert.match(message, /until 1970-01-01T00:10:00Z .*`holdfast pool release 10.0.0.1`/);
   assert.doesNotMatch(message, /owner/);
-  assert.equal(world.last?.repeatAtWallMs, TEN_MINUTES_MS);
   world.wallNowMs = TEN_MINUTES_MS - 1;
+  assert.equal(world.settle([guest()]), 'AddressReserved');
+  assert.equal(world.last?.repeatAtWallMs, TEN_MINUTES_MS);
   assert.equal(world.settle([guest(), owner({ uid: 'new' })]), 'AddressConflict 1');
   assert.equal(world.settle([guest(), owner({ uid: 'newer' })]), 'AddressConflict 1');
   assert.equal(world.last?.repeatAtWallMs, undefined);
@@ -100,6 +102,36 @@ test("a full pool's last address is reserved too", () => {
   assert.equal(world.settle([pending], pools), 'AddressReserved');
   const renamed = service('renamed', { namespace: 'z' });
   assert.equal(world.settle([pending, renamed], pools), 'PoolExhausted 1');
+});
+
+test('test runs in namespaces of their own wait only a minute for a small pool', () => {
+  const [world, pools] = [new World(), { low: { addresses: [vip] } }];
+  const run = (namespace: string): string =>
+    world.settle([service('web', { namespace, uid: namespace })], pools);
+  assert.equal(run('run-1'), '1');
+  assert.equal(run('run-2'), 'AddressReserved');
+  assert.match(world.last?.outcomes[0]?.problem?.message ?? '', /until 1970-01-01T00:01:00Z/);
+  assert.equal(world.last?.repeatAtWallMs, MINUTE_MS);
+  world.wallNowMs = MINUTE_MS;
+  assert.equal(run('run-2'), '1');
+});
+
+test('a reserved address is the last that another namespace gets', () => {
+  const world = worldWith([owner()], []);
+  world.wallNowMs = MINUTE_MS;
+  const pools = { low: { addresses: [vip], priority: 1 }, high };
+  assert.equal(world.settle([service('new')], pools), '11');
+});
+
+test('a Service waits only a minute to join an address that others still share', () => {
+  const first = owner(keyed('k'));
+  for (const request of [{}, { loadBalancerIP: vip }]) {
+    const world = worldWith([first], [sharer, first], [first]);
+    const third = service('third', { ...keyed('k'), port: 82, ...request });
+    assert.equal(world.settle([third, first]), 'AddressReserved 1');
+    world.wallNowMs = MINUTE_MS;
+    assert.equal(world.settle([third, first]), '1 1');
+  }
 });
 
 test('Services that shared an address across namespaces are restored in any order', () => {
@@ -251,7 +283,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
   { weight: 3, arbitrary: fc.record({ remove: keys }) },
   { weight: 2, arbitrary: fc.record({ pools: poolEdits }) },
   fc.record({ label: fc.tuple(fc.constantFrom('a', 'b'), fc.constantFrom('gold', 'tin')) }),
-  fc.record({ waitMs: fc.constantFrom(1_000, TEN_MINUTES_MS) }),
+  fc.record({ waitMs: fc.constantFrom(1_000, MINUTE_MS, TEN_MINUTES_MS) }),
   fc.record({ release: fc.constantFrom('low', 'high', ...addresses) }),
 );
 
@@ -344,10 +376,11 @@ class History {
       const isEntitled = entitled.some((it) => namespaceOf(it) === namespaceOf(key));
       // Once the owner is back, a Service with its sharing key may join it.
       const isOwnerBack = reserved.some((it) => this.#held.get(it.key) === address);
-      assert.ok(
-        reserved.length === 0 || isEntitled || isOwnerBack,
-        `${key} got the reserved ${address}`,
-      );
+      const isShared = [...this.#held].some(([other, it]) => other !== key && it === address);
+      const isBrief = isShared || !this.#services.get(key)?.requested.includes(address);
+      const earlyMs = isBrief ? TEN_MINUTES_MS - MINUTE_MS : 0;
+      const isOver = reserved.every(({ untilMs }) => untilMs - earlyMs <= this.#world.wallNowMs);
+      assert.ok(isOver || isEntitled || isOwnerBack, `${key} got the reserved ${address}`);
       const isTied = arrived.some(([other, it]) => other !== key && it === address);
       if (isTied || reserved.some((it) => it.key === key)) this.#mayBeFirst.add(key);
       else this.#mayBeFirst.delete(key);
