@@ -12,14 +12,15 @@ const gatewayLabels = [
   'gateway.networking.k8s.io/gateway-name',
   'gateway.envoyproxy.io/owning-gateway-name',
   'projectcontour.io/owning-gateway-name',
+  'ingresscontroller.operator.openshift.io/owning-ingresscontroller',
   'gateway-proxy-id',
   'istio',
 ];
 /** The labels in which charts and manifests name the application. */
 const nameLabels = ['app.kubernetes.io/name', 'app', 'k8s-app', 'name', 'run'];
 /**
- * The names of controllers. A name may have a prefix, as in `rke2-traefik`, `haproxy-ingress` or
- * `3scale-kourier-gateway`.
+ * The names of controllers. A name may have a prefix or a suffix, as in `rke2-traefik`,
+ * `nginx-ingress-microk8s`, or `traefik-internal` for a second release of a chart.
  */
 const controllerNames = [
   'ambassador',
@@ -29,19 +30,24 @@ const controllerNames = [
   'envoy',
   'gateway',
   'ingress',
-  'ingress-controller',
-  'ingress-nginx',
   'ingressgateway',
   'kong',
   'pomerium',
   'traefik',
 ];
+/** A name such as `traefik-prometheus` belongs to a controller's scraper. */
+const scraperWords = ['metrics', 'monitoring', 'prometheus'];
 
 /** A Service that was written by hand may have no labels, so its selector counts too. */
 export function hasIngressLabels({ metadata, spec }: V1Service): boolean {
   return [metadata?.labels ?? {}, spec?.selector ?? {}].some(
     (labels) =>
       gatewayLabels.some((key) => key in labels) ||
-      nameLabels.some((key) => controllerNames.some((it) => `-${labels[key]}`.endsWith(`-${it}`))),
+      nameLabels.some((key) => isControllerName(labels[key] ?? '')),
   );
+}
+
+function isControllerName(name: string): boolean {
+  const has = (word: string): boolean => `-${name}-`.includes(`-${word}-`);
+  return controllerNames.some(has) && !scraperWords.some(has);
 }

@@ -192,6 +192,12 @@ test('of the pods behind port 80, only those of a recognized controller are redi
   const named = (names: string) => names.split(' ').map((it) => ({ 'app.kubernetes.io/name': it }));
   const controllers = [
     ...named('traefik rke2-traefik ingress-nginx nginx-ingress kubernetes-ingress contour kong'),
+    ...named('traefik-internal ingress-nginx-dmz nginx-gateway-fabric'),
+    { name: 'nginx-ingress-microk8s' },
+    {
+      app: 'router',
+      'ingresscontroller.operator.openshift.io/owning-ingresscontroller': 'default',
+    },
     { app: 'envoy' },
     { istio: 'ingressgateway' },
     { 'gateway.networking.k8s.io/gateway-name': 'shop' },
