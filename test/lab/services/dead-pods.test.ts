@@ -69,6 +69,9 @@ test("an ingress is redirected from a dead pod's own address, within the guards"
   await untilAvoiding([live, ingress]);
   assert.equal(await nodesAt(clientIn(ingress), direct), suspect.name, 'no ingress yet');
   await expose('ingress', [ingress], { ports: [{ name: 'tcp', port: 443 }] });
+  await cluster.api.call('PATCH', `${services}/ingress`, {
+    metadata: { labels: { app: 'traefik' } },
+  });
   await reaches(live);
   assert.equal(await nodesAt(clientIn(live), direct), suspect.name, 'a sibling');
   assert.equal(await nodesAt(clientOn(ingress), direct), suspect.name, 'a host');
