@@ -17,6 +17,12 @@ export type InterfaceSelector =
  */
 export const nowhere = 'none';
 
+/**
+ * How a host begins its reason for refusing an address that is in none of its subnets, if no
+ * interface is named. The Service controller recognizes that refusal by this text.
+ */
+export const noSubnetText = 'no interface has a subnet with';
+
 /** The interface whose subnet contains the VIP, or else that of the default route. */
 export const autoInterface = 'route:auto';
 

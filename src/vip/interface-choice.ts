@@ -6,7 +6,7 @@
  * an *uplink*, an interface on which traffic from routers arrives. A `Link` is one interface.
  */
 import { unreachable } from '../base/assert.ts';
-import { parseInterfaceSelector } from '../base/interface-selector.ts';
+import { noSubnetText, parseInterfaceSelector } from '../base/interface-selector.ts';
 import { type IpFamily, inSubnet, ipFamily, subnetTest } from '../base/ip.ts';
 import type { Link, VipPlacement } from './ports.ts';
 
@@ -65,9 +65,7 @@ export function placeVip(
   const chosen = best(near) ?? (hints.isRouted ? bestUplink(links) : undefined);
   if (chosen !== undefined) return { interface: chosen.name, warning: null };
   if (hints.isRouted) return { refused: 'no Ethernet interface leads to a router' };
-  return (
-    onTunnel ?? { refused: `no interface has a subnet with ${address} in it, and none was named` }
-  );
+  return onTunnel ?? { refused: `${noSubnetText} ${address} in it, and none was named` };
 }
 
 function tunnelOf(address: string, family: IpFamily, [link]: readonly Link[]): Tunnel | undefined {

@@ -42,12 +42,15 @@ export class AddressChoice {
 
   /** One result for each of the Service's families. */
   choose(claim: Claim): (string | Problem)[] {
-    const { service } = claim;
+    const { service, held } = claim;
     const choices = service.families.map((family) => this.#chooseKnown(claim, family));
     return service.families.map((family, at) => {
       const known = choices[at];
       if (known !== undefined) return known;
-      choices[at] = this.#chooseNew(claim, family, this.#poolsFor(claim, family, choices[1 - at]));
+      const next = this.#chooseNew(claim, family, this.#poolsFor(claim, family, choices[1 - at]));
+      const current = held.get(family);
+      choices[at] =
+        typeof next !== 'string' && current && this.#isUseless(current) ? current : next;
       return choices[at];
     });
   }
@@ -65,9 +68,19 @@ export class AddressChoice {
         requested
       );
     }
-    const pools = current ? [this.#ledger.poolOf(current), this.#ledger.livePoolOf(current)] : [];
+    const isWanted = current !== undefined && !this.#isUseless(current);
+    const pools = isWanted ? [this.#ledger.poolOf(current), this.#ledger.livePoolOf(current)] : [];
     const stays = pools.some((pool) => pool && isRequestedKind(service, pool, family));
     return this.recall(claim, family, stays) ?? (stays ? current : undefined);
+  }
+
+  /**
+   * Whether the address is retained although no client can reach it, as when the operator has just
+   * corrected a range that was in the wrong subnet. Its Service moves if there is another address.
+   */
+  #isUseless(address: string): boolean {
+    const isUnusable = this.#input.unusable?.has(address) === true;
+    return isUnusable && this.#ledger.livePoolOf(address) === undefined;
   }
 
   /** An address that the Service had before and can have again, if there is one. */

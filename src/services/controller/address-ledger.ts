@@ -32,6 +32,8 @@ export interface AllocatorInput {
   readonly pools: readonly PoolSpec[];
   /** Addresses that are never handed out. */
   readonly reserved: ReadonlySet<string>;
+  /** The addresses that have no holder, because they are in none of the hosts' subnets. */
+  readonly unusable?: ReadonlySet<string>;
   /** The results of probing for other devices that use an address. If absent, all count as free. */
   readonly probes?: ProbeResults | undefined;
   /**

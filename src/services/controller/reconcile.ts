@@ -1,5 +1,6 @@
 /** Compares Kubernetes with the replicated state and lists the changes to commit. Pure. */
 
+import { noSubnetText } from '../../base/interface-selector.ts';
 import { supports } from '../../cluster/features.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type {
@@ -203,6 +204,9 @@ function planAddresses(situation: Situation): VipPlan {
       ),
       reserved,
       memory,
+      unusable: new Set(
+        config.unserved?.flatMap((it) => (it.reason.includes(noSubnetText) ? it.addresses : [])),
+      ),
       recordsOwnership: supports(config.format, 'address-ownership'),
       membersWithEndpoint: ({ key }, address) => topology.membersWithEndpoint(key, address),
       isHealthChecked: ({ key }, address) => topology.hasReadyEndpoint(key, address),

@@ -7,7 +7,8 @@
  * operator runs `holdfast pool release`. The same holds if the AddressPool is deleted, if its
  * selectors are edited, or if a namespace loses a label that the pool selects.
  *
- * An edit of a pool in the spec is different, because the operator has had to confirm it.
+ * An edit of a pool in the spec is different, because the operator has had to confirm it. And
+ * an address that is in none of the hosts' subnets is retained only until there is another.
  */
 import { hashOf } from '../../base/rendezvous.ts';
 import { formatSelectors, matchesAny } from '../../cluster/spec/label-selector.ts';

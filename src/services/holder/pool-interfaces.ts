@@ -13,7 +13,12 @@
 import { defined } from '../../base/assert.ts';
 import { autoInterface, nowhere } from '../../base/interface-selector.ts';
 import { hostOf } from '../../cluster/assign.ts';
-import { firstAddresses, poolOverlapsSubnet, subnetOf } from '../../cluster/spec/pools.ts';
+import {
+  firstAddresses,
+  poolContains,
+  poolOverlapsSubnet,
+  subnetOf,
+} from '../../cluster/spec/pools.ts';
 import { announcementOf } from '../../cluster/spec/routing.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import { findVip } from '../../cluster/spec/vip-index.ts';
@@ -92,7 +97,8 @@ export class PoolInterfaces {
       for (const link of firsts.flatMap(({ address }) => this.#listed(address, name, links)))
         this.listedLinks.add(link.name);
       const problem = firsts.every((vip) => vip.problem !== null) ? firsts[0]?.problem : null;
-      if (problem != null) this.refusedPools.set(name, problem);
+      if (problem != null && !this.#canHoldRetained(state, name, links))
+        this.refusedPools.set(name, problem);
     }
     const selected = new Set([...placed.map((vip) => vip.interface), ...this.listedLinks]);
     for (const { dhcp, interface: wanted } of this.#pools.values()) {
@@ -122,6 +128,21 @@ export class PoolInterfaces {
       reserved,
       [...this.#chosen],
     ]);
+  }
+
+  /**
+   * If an AddressPool's range is edited to a wrong subnet, its Services retain their addresses. The
+   * host must not refuse the whole pool then, because it can still hold those.
+   */
+  #canHoldRetained({ services }: ClusterState, name: string, links: readonly Link[]): boolean {
+    const pool = defined(this.#pools.get(name), 'a pool of the spec');
+    if (pool.owner !== 'kubernetes') return false;
+    return [...(services?.allocations.values() ?? [])].some(
+      ({ address, pool: own }) =>
+        own === name &&
+        !poolContains(pool, address) &&
+        this.#place(address, name, links).problem === null,
+    );
   }
 
   /** Whether the Services in `state` choose the same interfaces as when this instance was built. */

@@ -6,6 +6,7 @@ import { poolContains } from '../../../src/cluster/spec/pools.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
 import type { Service } from '../../../src/services/controller/service.ts';
 import { poolStatus } from '../../../src/services/resources/status.ts';
+import { placeVip } from '../../../src/vip/interface-choice.ts';
 import { high, low, type Options, type Pools, service, World } from './address-world.ts';
 
 const MINUTE_MS = 60_000;
@@ -170,6 +171,21 @@ test('a retained address is named in the condition, and is given to no other Ser
   assert.match(conditions?.[0]?.message ?? '', /10.0.0.1 of z\/owner.*pool release low/);
   const moved = owner({ loadBalancerIP: '10.0.0.2' });
   assert.equal(world.settle([guest(), moved], narrowed), 'AddressNotAllowed 2');
+});
+
+test("a retained address outside the hosts' subnets is left once there is another", () => {
+  const after = (reason: string, pools: Pools): string => {
+    const world = worldWith([owner()]);
+    world.unserved = [{ state: 'no-holder', reason: `on n1: ${reason}`, addresses: [vip] }];
+    return world.settle([owner()], pools);
+  };
+  const placement = placeVip(vip, []);
+  assert.ok('refused' in placement);
+  assert.equal(after(placement.refused, { low: high }), '11');
+  assert.equal(after(placement.refused, { high }), '11');
+  assert.equal(after(placement.refused, {}), '1PoolDeleted');
+  assert.equal(after(placement.refused, { low, high }), '1');
+  assert.equal(after('interface eth0 is down', { low: high }), '1PoolChanged');
 });
 
 test('an author moves a Service by its request, its pool annotation or its labels', () => {

@@ -83,6 +83,7 @@ export class World {
   format = FORMAT_VERSION;
   /** If set, the next controller dies after this many commits, before it writes any status. */
   commitsBeforeCrash: number | undefined;
+  unserved: ControllerConfig['unserved'];
   last: Reconciled | undefined;
   #ingress = new Map<string, readonly string[]>();
 
@@ -117,8 +118,14 @@ export class World {
         ingress: this.#ingress.get(it.uid) ?? [],
         wroteIngress: true,
       }));
-      const { format, namespaces, wallNowMs, commitsBeforeCrash } = this;
-      const config = { ...fixed, pools: [...this.specPools, ...this.pools], format, findings };
+      const { format, namespaces, wallNowMs, commitsBeforeCrash, unserved } = this;
+      const config = {
+        ...fixed,
+        pools: [...this.specPools, ...this.pools],
+        format,
+        findings,
+        unserved,
+      };
       const observed = { services, nodes: [], slices: [], former, namespaces, wallNowMs };
       this.last = reconcile(config, allocations, observed);
       const { changes, outcomes } = this.last;
