@@ -3,11 +3,7 @@
  */
 import { stringify } from 'yaml';
 
-export { type Mistake, type ParsedYaml, parseYaml } from '../config/yaml.ts';
-
-export function formatYaml(value: unknown): string {
-  return stringify(value);
-}
+export { formatYaml, type Mistake, type ParsedYaml, parseYaml } from '../config/yaml.ts';
 
 /**
  * Writes YAML 1.1, because Kubernetes reads that version. Strings such as `on` and `no` are then

@@ -2,11 +2,10 @@
 
 import { mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { stringify } from 'yaml';
 import { writeAtomicallySync } from '../base/atomic-file.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { type AgentConfig, agentDocument, parseAgentConfig } from './agent-config.ts';
-import { type ParsedYaml, readYamlFile } from './yaml.ts';
+import { formatYaml, type ParsedYaml, readYamlFile } from './yaml.ts';
 
 const header = `# This node's own configuration; \`holdfast init\` or \`holdfast join\` wrote it.
 # What the cluster should do is in the spec: \`holdfast get spec\`.
@@ -43,7 +42,7 @@ export async function readAgentConfigIfThere(path: string): Promise<AgentConfig 
 export function writeAgentConfig(path: string, config: AgentConfig): void {
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
-    writeAtomicallySync(path, header + stringify(agentDocument(config)));
+    writeAtomicallySync(path, header + formatYaml(agentDocument(config)));
   } catch (error) {
     throw new OperatingError({
       code: 'config-not-writable',

@@ -17,6 +17,7 @@ import {
   type Pair,
   parseAllDocuments,
   type Scalar,
+  stringify,
   visit,
   type YAMLError,
 } from 'yaml';
@@ -140,6 +141,13 @@ export function parseYamlStream(text: string, dialect: Dialect = 'core'): Parsed
     return { value: document.toJS() as unknown, line: lineAt(document.range[0]), lineOf };
   });
   return { ok: true, documents: converted.filter(({ value }) => value !== null) };
+}
+
+/** Quotes all strings if one has a character that {@link parseYaml} refuses outside quotes. */
+export function formatYaml(value: unknown): string {
+  const text = stringify(value);
+  if (!strayCharacter.test(text)) return text;
+  return stringify(value, { defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' });
 }
 
 export function mistakeText({ line, text }: Mistake): string {

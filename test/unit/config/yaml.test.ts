@@ -6,7 +6,9 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { parse, stringify } from 'yaml';
+import { formatYaml } from '../../../src/cli/yaml.ts';
 import { readAgentConfig } from '../../../src/config/agent-file.ts';
+import { decodeText } from '../../../src/config/text.ts';
 import { mistakeText, parseYaml, parseYamlStream } from '../../../src/config/yaml.ts';
 import { loadKubeconfig } from '../../../src/services/controller/setup.ts';
 import { command } from '../cli/world.ts';
@@ -40,6 +42,23 @@ for (const [name, text, message] of refused) {
 test('YAML with very many keys and aliases is read', () => {
   const parsed = parseYaml(`a: &a 1\n${lines(20_000, (at) => `k${at}: *a`)}`);
   assert.equal(parsed.ok && Object.keys(parsed.value as object).length, 20_001);
+});
+
+test('files that were joined with their byte order marks are read', () => {
+  const files = ['a: 1\r\n', '---\r\nb: 2\r\n---\r\n', 'c: "\ufeff"\r\n'];
+  const joined = Buffer.from(files.map((text) => `\ufeff${text}`).join(''));
+  const parsed = parseYamlStream(decodeText(joined));
+  const values = parsed.ok ? parsed.documents.map(({ value }) => value) : parsed.mistakes;
+  assert.deepEqual(values, [{ a: 1 }, { b: 2 }, { c: '\ufeff' }]);
+});
+
+test('a value with an invisible character is written so that it can be read again', () => {
+  for (const text of ['VIP moved:\u00a0now', '\u00a0a', 'a\u200b', 'a\u2028b', 'plain']) {
+    const value = { command: ['notify', text] };
+    const parsed = parseYaml(formatYaml(value));
+    assert.deepEqual(parsed.ok ? parsed.value : parsed.mistakes, value);
+  }
+  assert.equal(formatYaml({ name: 'plain' }), 'name: plain\n');
 });
 
 test('an alias means the latest anchor of its name, and has its lines', () => {
