@@ -55,6 +55,6 @@ const isOnPath = (process.env.PATH ?? '').split(':').includes(dirname(command));
 if (options.prefix !== null && destination === '/' && !isOnPath) {
   console.log(`add ${dirname(command)} to PATH, or run ${command}`);
 }
-if (options.restart && !restartAgent()) process.exitCode = 1;
+if (options.restart && !(await restartAgent())) process.exitCode = 1;
 const isUsed = await removeFormer(version);
 if (!options.restart && destination === '/' && isUsed) console.log(advice);

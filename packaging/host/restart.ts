@@ -3,6 +3,9 @@
  * if the cluster can spare this one.
  */
 import { type SpawnSyncReturns, spawnSync } from 'node:child_process';
+import { describeError } from '../../src/base/errors.ts';
+import { readAgentConfigIfThere } from '../../src/config/agent-file.ts';
+import { pathsFor } from '../../src/config/paths.ts';
 import { command, isThere } from './places.ts';
 
 const service = 'holdfast.service';
@@ -19,19 +22,35 @@ interface Status {
   readonly members: readonly Status['self'][];
 }
 
-/** Returns true if no agent was running, or if the new or the old version is running now. */
-export function restartAgent(): boolean {
+/** Returns false if the new version has failed to start, or would fail at its next start. */
+export async function restartAgent(): Promise<boolean> {
   if (!hasSystemd()) return true;
   run('systemctl', 'daemon-reload');
   // Its clients reconnect immediately, and it serves from its cached list.
   run('systemctl', 'try-restart', worker);
   if (run('systemctl', 'is-active', '--quiet', service).status !== 0) return true;
+  if (!(await acceptsConfig())) return false;
   const refusal = prepareStop();
   if (refusal !== null) return later(refusal);
   const restarted = run('systemctl', 'restart', service);
   if (restarted.status === 0) return true;
   console.error(`holdfast: the agent failed to start: see \`systemctl status ${service}\``);
   return false;
+}
+
+/**
+ * The running agent may have accepted an `agent.yaml` that this version refuses, or the file may
+ * have been edited since that agent started. A restart would then leave the host without an agent.
+ */
+async function acceptsConfig(): Promise<boolean> {
+  try {
+    await readAgentConfigIfThere(pathsFor(null).config);
+    return true;
+  } catch (error) {
+    console.error(`holdfast: the agent is still running the old version: ${describeError(error)}`);
+    console.error('  to finish the upgrade, install the package again once the file is correct');
+    return false;
+  }
 }
 
 /** Returns null once this member has the turn and is not the leader, or else why it has not. */

@@ -105,6 +105,20 @@ test('reinstalling the same version hands over first, and then resumes', async (
   assert.equal(await host(holder).sh('ls /usr/lib/holdfast/versions | wc -l'), '1\n');
 });
 
+test('an upgrade leaves the agent running if the new version would refuse agent.yaml', async () => {
+  const upgraded = host(await holderAmong(hosts, 3));
+  const agentPid = (): Promise<string> => upgraded.sh('systemctl show -p MainPID holdfast');
+  const before = await agentPid();
+  await upgraded.sh(`printf '\\302\\240\\n' >> /etc/holdfast/agent.yaml`);
+  const said = await upgraded.sh(`! dpkg -i ${packages}/holdfast_*.deb 2>&1`);
+  assert.match(said, /still running the old version.*no-break space.*at line \d+/);
+  assert.equal(await agentPid(), before);
+
+  await upgraded.sh(`sed -i '$d' /etc/holdfast/agent.yaml && dpkg --configure holdfast`);
+  assert.notEqual(await agentPid(), before);
+  await holderAmong(hosts, 3);
+});
+
 test('a removed package leaves the data, a purged one nothing', async () => {
   await host('n3').sh('holdfast leave');
   const removed = await host('n3').sh('apt-get remove -y holdfast 2>&1');
