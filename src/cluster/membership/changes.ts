@@ -4,18 +4,20 @@
  */
 
 import { OperatingError } from '../../base/errors.ts';
+import { abridged } from '../../base/words.ts';
 import { PRIORITY_LIMIT } from '../../raft/roles/election-timer.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Host } from '../grants/host.ts';
 import { keptVips } from '../grants/kept-vips.ts';
 import type { ClusterNode } from '../node/node.ts';
 import type {
+  KeptVip,
   MemberRemoveRequest,
   MemberSetRequest,
   MemberSetResult,
   PromotedMember,
 } from '../operations.ts';
-import { notLeader, versionTooLow, wouldLoseQuorum } from '../refusals.ts';
+import { notLeader, wouldLoseQuorum } from '../refusals.ts';
 import { badRequest } from '../requests.ts';
 import { isLastVoter, lastVoter } from '../state/apply.ts';
 import { commandFormat } from '../state/command-format.ts';
@@ -121,9 +123,9 @@ export async function setMember(
   const wasForced = member.draining && member.isDrainForced === true;
   const kept = draining === true && !wasForced ? keptVips(state, hosts, member.id) : [];
   // Older members cannot record the force, which matters only if a VIP would stay.
-  const version = clusterFormatVersion(state);
-  const isForced = force && draining === true && commandFormat(forced) <= version;
-  if (force && !isForced && kept.length > 0) throw versionTooLow(forced, version);
+  const isForced =
+    force && draining === true && commandFormat(forced) <= clusterFormatVersion(state);
+  if (force && !isForced && kept.length > 0) throw cannotForce(kept);
   if (draining === true && !member.draining && member.id === node.view().selfId) {
     const successor = bestSuccessor(node.raftStatus(), state);
     const holdsVip = state.spec.vips.length > 0;
@@ -191,6 +193,15 @@ function lastHolder(name: string): OperatingError {
     message: `without ${name} no member could hold the VIP: the others are witnesses or drained`,
     hint: 'undrain or join another host first, or use --force to leave the VIP without a holder',
     facts: { name },
+  });
+}
+
+function cannotForce(kept: readonly KeptVip[]): OperatingError {
+  const addresses = abridged(kept.map(({ address }) => address));
+  return new OperatingError({
+    code: 'version-too-low',
+    message: `--force cannot take ${addresses} down during an upgrade; nothing was changed`,
+    hint: 'drain without --force, or upgrade all members first; see `holdfast member list`',
   });
 }
 

@@ -69,6 +69,7 @@ test('with a member of format 12, only a drain that must take a VIP down is refu
   });
 
   await assert.rejects(drain(lab, 'n2', true), refusal('version-too-low'));
+  await assert.rejects(drain(lab, 'n2', true), /--force cannot take 10\.1\.0\.1 down/);
   assert.equal(stored(lab, 'n2').draining, false);
   assert.deepEqual(await drain(lab, 'n3', true), { name: 'n3', changed: true });
   await drain(lab, 'n3', false, false);
