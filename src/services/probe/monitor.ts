@@ -1,8 +1,7 @@
 /**
  * The leader's side of the Service probe, which sends SYNs for Service VIPs through each node as a
  * client would. This file starts the rounds of probes for each pool and IP family, and commits the
- * findings. It does nothing while there are no Service VIPs, or while some member is too old to run
- * probes.
+ * findings. It does nothing while there are no Service VIPs.
  */
 import { atBeat, type Millis, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
