@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { until } from '../harness/clock.ts';
 import { createLab } from '../harness/lab.ts';
-import { ProxiedCluster } from '../harness/proxied-cluster.ts';
+import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 import { untilHealthy } from '../harness/service.ts';
 
 const slices = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices';
@@ -19,6 +19,11 @@ test('a drain leaves a VIP that no other member can serve, until one can', async
   await cluster.served(['only', 'other']);
   const addresses = (await cluster.vips('only')).map(({ address }) => address);
 
+  // A client that still knows n2's MAC reaches the pod even after n2 has given up the VIP.
+  const isUp = async (address: string, seconds = 5): Promise<boolean> => {
+    await shell(lab.client, 'ip neigh flush all');
+    return (await cluster.get(address, lab.client, seconds)) !== null;
+  };
   const untilHolder = (name: string, expected: string | null): Promise<unknown> =>
     until(async () => (await cluster.vips(name)).every(({ holder }) => holder === expected), {
       everyMs: 200,
@@ -44,7 +49,7 @@ test('a drain leaves a VIP that no other member can serve, until one can', async
       await addPodOnN3('other');
       await untilHolder('other', 'n3');
       for (const address of addresses) {
-        assert.notEqual(await cluster.get(address, lab.client, 5), null, `${address} is down`);
+        assert.ok(await isUp(address), `${address} is down`);
         assert.ok(printed.includes(`${address} (default/only)`), printed);
       }
       await cluster.served(['other']);
@@ -55,8 +60,7 @@ test('a drain leaves a VIP that no other member can serve, until one can', async
   await t.test('the VIP is served while the drained member restarts its agent', async () => {
     await n2.stopAgent();
     await untilHolder('only', null);
-    for (const address of addresses)
-      assert.notEqual(await cluster.get(address, lab.client, 5), null);
+    for (const address of addresses) assert.ok(await isUp(address), `${address} is down`);
     await n2.startAgent();
     await untilHolder('only', 'n2');
     await cluster.served(['only']);
@@ -66,7 +70,7 @@ test('a drain leaves a VIP that no other member can serve, until one can', async
     assert.equal(await n1.must(['member', 'drain', 'n2', '--force']), 'n2 updated\n');
     await untilHolder('only', null);
     for (const address of addresses)
-      await until(async () => (await cluster.get(address)) === null, { what: `${address} down` });
+      await until(async () => !(await isUp(address, 1)), { what: `${address} down` });
     assert.equal(await n1.must(['member', 'drain', 'n2']), 'n2 unchanged\n');
     await n1.must(['member', 'undrain', 'n2']);
     await cluster.served(['only']);
