@@ -173,6 +173,8 @@ for (const { host: name, what, begin, why, isShutOut = () => false } of hardship
     const letIn = places.filter((place) => !isShutOut(place));
     await assertReached(host, letIn, [vip]);
     const shutOut = places.filter(isShutOut);
+    // By default the kernel sends a client only one ICMP error a second, after a burst of six.
+    await on(host, 'sysctl -qw net.ipv4.icmp_ratemask=0');
     const refused = shutOut.map((place) => `${place.name} ${vip}: EHOSTUNREACH`);
     assert.deepEqual(await unanswered(shutOut, [vip]), refused);
   });
