@@ -39,6 +39,12 @@ const FLAGS = 36;
 const CLOSING = 0b11;
 const SEEN_NON_SYN = 1 << 4;
 const ENTRIES_PER_TURN = 4_096;
+/**
+ * Cilium can keep the entry of a lone SYN for hours after it has expired. Port scans and SYN floods
+ * leave so many of them that they would fill the responder's table, which ends the handover. So a
+ * listing reports only this many connections whose handshake is not complete.
+ */
+export const MAX_HALF_OPEN = 4_096;
 
 export interface CiliumConnection {
   readonly client: Endpoint;
@@ -120,6 +126,7 @@ async function listTable(
   const vips = new Map(
     addresses.map((address) => [Buffer.from(parseIp(address) ?? []).toString('latin1'), address]),
   );
+  let halfOpen = 0;
   for (const { keys, values, count } of mapBatches(map, ENTRIES_PER_TURN)) {
     for (let index = 0; index < count; index++) {
       const key = index * map.keyBytes;
@@ -129,11 +136,13 @@ async function listTable(
       if ((flags & CLOSING) !== 0) continue;
       const vip = vips.get(keys.toString('latin1', key, key + size));
       if (vip === undefined) continue;
+      const isAnswered = (flags & SEEN_NON_SYN) !== 0;
+      if (!isAnswered && ++halfOpen > MAX_HALF_OPEN) continue;
       const client = formatIp(keys.subarray(key + size, rest));
       visit({
         client: { address: client, port: keys.readUInt16BE(rest + CLIENT_PORT) },
         to: { address: vip, port: keys.readUInt16BE(rest + SERVICE_PORT) },
-        isAnswered: (flags & SEEN_NON_SYN) !== 0,
+        isAnswered,
       });
     }
     await nextTurn();

@@ -4,13 +4,14 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { MAX_HALF_OPEN } from '../../../src/linux/responder/cilium-connections.ts';
 import { GATEWAY_PORT, POD_SERVICE_PORT, startCilium } from '../harness/cilium.ts';
 import { throughout, until } from '../harness/clock.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { addNode } from '../harness/kube-node.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
-import { ProxiedCluster } from '../harness/proxied-cluster.ts';
+import { ProxiedCluster, shell } from '../harness/proxied-cluster.ts';
 import { untilStatus } from '../harness/service.ts';
 import { untilAnswered } from '../harness/service-cluster.ts';
 
@@ -163,4 +164,44 @@ test("spread connections survive a kill of the holder's agent, and its cleanup",
   };
   await throughout(restart(), () => clients.assertAlive('in the restart'));
   await clients.assertAlive('after the restart');
+});
+
+test('the entries that a SYN flood has left in Cilium do not fill the table of a handover', async () => {
+  const [syns, firstPort, [vip]] = [6_000, 20_000, services.cluster.vips];
+  const holder = await holderOf(vip);
+  const run = async (place: Pick<Host, 'exec'>, code: string): Promise<string> => {
+    const wrapper = place === holder ? holder.agentWrapper : [];
+    const result = await place.exec([
+      ...wrapper,
+      process.execPath,
+      '--input-type=module',
+      '-e',
+      code,
+    ]);
+    assert.equal(result.code, 0, result.stderr);
+    return result.stdout;
+  };
+  await using clients = new Clients();
+  await clients.open(['cluster']);
+  const drop = `type filter hook input priority 0; tcp dport ${firstPort}-${firstPort + syns} drop;`;
+  await shell(lab.client, `nft 'table inet deaf { chain c { ${drop} }; }'`);
+  await run(
+    lab.client,
+    `import { connect } from 'node:net';
+    for (let localPort = ${firstPort}; localPort < ${firstPort + syns}; localPort++) {
+      const socket = connect({ host: '${vip}', port: ${POD_SERVICE_PORT}, localPort });
+      await new Promise(setImmediate);
+      socket.destroy();
+    }`,
+  );
+  const table = import.meta.resolve('../../../src/linux/responder/handover.ts');
+  const copied = await run(
+    holder,
+    `const { EbpfHandovers } = await import('${table}');
+    const table = new EbpfHandovers(() => {}, () => new Set());
+    table.track('${vip}', { index: 1, mac: '${holder.mac}' });
+    await table.addExisting('${vip}');
+    console.log(table.counts('${vip}').connections);`,
+  );
+  assert.equal(Number(copied), COUNT + MAX_HALF_OPEN);
 });
