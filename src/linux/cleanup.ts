@@ -33,7 +33,7 @@ import { RELAY_TABLE } from './relay/rules.ts';
 import { limitEgress } from './responder/egress.ts';
 import { removeResponder } from './responder/responder.ts';
 import { soleRecord } from './responder/sole-record.ts';
-import { spreadMarker } from './responder/spread-marker.ts';
+import { shouldGoOnSpreading } from './responder/spread-marker.ts';
 
 export interface SweepOptions {
   /**
@@ -98,7 +98,7 @@ export function sweepAfterAgent(dataDir: string): Swept {
   const vips = sweepVips();
   const mute = recordedUnmanaged(dataDir);
   const kept = soleRecord(dataDir).left();
-  const isSpreading = spreadMarker(dataDir).isLeftSpreading();
+  const isSpreading = shouldGoOnSpreading(dataDir);
   const swept = sweep({ fencesStay: mute.length > 0, kept, isSpreading });
   const removed = [...vips, ...swept, ...stopRetryingLocalClients()];
   return {

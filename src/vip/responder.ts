@@ -128,9 +128,15 @@ export interface SpreadTable extends Omit<HandoverTable, 'forward' | 'hasConnect
   counts(address: string): ConnectionCounts;
 }
 
+/**
+ * Whether this host spreads connections. It is `fencing` if it also holds an unspread VIP of a
+ * `release` pool. Without an agent, the responder would drop all traffic of that VIP.
+ */
+export type SpreadState = 'none' | 'spreading' | 'fencing';
+
 /** Records whether this host spreads connections, so that the next agent on the host can tell. */
 export interface SpreadMarker {
-  set(isSpreading: boolean): void;
+  set(state: SpreadState): void;
   /** Whether a killed agent's responder is still attached and spreading. */
   isLeftSpreading(): boolean;
 }

@@ -26,7 +26,7 @@ import type { Allocation } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Link } from '../../vip/ports.ts';
-import type { ConnectionCounts, SpreadMarker } from '../../vip/responder.ts';
+import type { ConnectionCounts, SpreadMarker, SpreadState } from '../../vip/responder.ts';
 import { untilAnsweredElsewhere } from './handover.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
@@ -113,6 +113,8 @@ export class Spreader {
   #rounds = 0;
   /** Starts the next round. Set with the first link, and cleared by a round that finds no link. */
   #timer: Timer | null = null;
+  /** What the marker was last set to. */
+  #marked: SpreadState = 'none';
   /** {@link linger} sets `leaving`, which ends the beacons, and {@link stop} sets `stopped`. */
   #phase: 'running' | 'leaving' | 'stopped' = 'running';
 
@@ -204,7 +206,7 @@ export class Spreader {
   }
 
   #updateVip(address: string): void {
-    const { clock, table, marker } = this.#deps;
+    const { clock, table } = this.#deps;
     for (const peers of this.#links.values()) peers.blockedMacs = null;
     const vip = this.#phase === 'stopped' ? undefined : this.#vip(address);
     const name = vip && this.#places.place(address, vip.pool).interface;
@@ -216,7 +218,6 @@ export class Spreader {
     let peers = this.#links.get(link.index);
     const members = this.#deps.membersOn(link);
     if (peers?.members !== members) {
-      if (this.#links.size === 0) marker?.set(true);
       peers = new SpreadLink(this.#deps, members);
       this.#links.set(link.index, peers);
       this.#timer ??= clock.after(0, () => this.#round());
@@ -272,8 +273,28 @@ export class Spreader {
       if (peers.vips.size > 0) continue;
       this.#links.delete(index);
       this.#deps.table.setPeers(index, []);
-      if (this.#links.size === 0) this.#deps.marker?.set(false);
     }
+    this.#updateMarker();
+  }
+
+  #updateMarker(): void {
+    let state: SpreadState = 'none';
+    if (this.#links.size > 0) state = this.#hasFencedVip() ? 'fencing' : 'spreading';
+    if (state !== this.#marked) this.#deps.marker?.set(state);
+    this.#marked = state;
+  }
+
+  /** Whether this host may hold an unspread VIP whose traffic is dropped when the grant ends. */
+  #hasFencedVip(): boolean {
+    const { spec, services } = this.#state;
+    const releasing = spec.pools?.filter(({ onQuorumLoss }) => onQuorumLoss !== 'keep') ?? [];
+    if (services === undefined || releasing.length === 0) return false;
+    const pools = new Map(releasing.map((it) => [it.name, it]));
+    return [...services.allocations.values()].some(({ address, pool: name, spread }) => {
+      const pool = pools.get(name);
+      if (pool === undefined || spread !== undefined) return false;
+      return pool.ecmp === true || services.assignments.get(address)?.owner === this.#deps.selfId;
+    });
   }
 
   #round(): void {

@@ -166,7 +166,7 @@ export class Takeover {
   }
 
   #endWait(): void {
-    this.#deps.responders?.marker?.set(false);
+    this.#deps.responders?.marker?.set('none');
     this.#try(() => this.#replace());
   }
 
