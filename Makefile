@@ -13,7 +13,7 @@ runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--l
 .PHONY: help format docs site ok test test-packages test-vm sim mutants fuzz conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-restart bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
-  packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
+  packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm test-cilium bench-cilium demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
 
 help:
 	@echo 'Try it:'
@@ -36,6 +36,7 @@ help:
 	@echo '  make lab                  real agents in network namespaces (root)'
 	@echo '  make test-kubernetes      the kubeadm recipe and fault scenarios on a real cluster (root)'
 	@echo '  make test-kubernetes-vm   that cluster on cgroup v2, in QEMU; takes 10 GB and half an hour (root)'
+	@echo '  make test-cilium          upgrades, power loss and migration on the real Cilium; CILIUM=DIR (root)'
 	@echo '  make test-packages        the packages on freshly booted Debian hosts (root)'
 	@echo '  make test-vm              tests that need another kernel or clock, in QEMU (root)'
 	@echo '  make scenarios            generated scenarios, checking clients against status; SEEDS=20, SEED=17 (root)'
@@ -70,6 +71,7 @@ help:
 	@echo '  make bench-relay          connections lost in faults, compared with keepalived and HAProxy; STREAMS=1000 RATE=500 (root)'
 	@echo '  make bench-restart        API server restarts behind nftables, compared with HAProxy; RATE=100 ROUNDS=10 (root)'
 	@echo '  make bench-kubernetes     faults on a kubeadm cluster, compared with keepalived and HAProxy; METALLB=DIR (root)'
+	@echo '  make bench-cilium         failover compared with the L2 announcements of Cilium; CILIUM=DIR RUNS=5 (root)'
 	@echo '  make bench-services       allocation, failover and idle cost of Service VIPs; SERVICES=100,1000 (root)'
 	@echo '  make bench-service-probe  how soon a node that does not forward loses its VIPs; RUNS=3 (root)'
 	@echo '  make bench-spread         a Local Service with and without spread; ROUNDS=5 (root)'
@@ -122,6 +124,9 @@ test-kubernetes: kubernetes build
 test-kubernetes-vm: kubernetes build
 	@packaging/setup.sh vm
 	@$(node) test/vm/kubeadm.ts
+
+test-cilium: kubernetes build
+	@$(node) --test --test-reporter=spec $(if $(ONLY),--test-name-pattern='$(ONLY)') test/cilium/main.ts
 
 packages: build
 	@packaging/setup.sh packaging
@@ -247,6 +252,9 @@ bench-restart: root
 
 bench-kubernetes: kubernetes build
 	@$(node) bench/kubernetes.ts
+
+bench-cilium: kubernetes build
+	@$(node) bench/cilium.ts
 
 bench-spread: kubernetes build
 	@packaging/setup.sh balancers

@@ -56,9 +56,15 @@ export class EgressPod {
         volumes: [{ name: 'program', hostPath: { path: directory } }],
       },
     };
+    const annotations = {
+      'holdfast/egress': 'true',
+      'holdfast/addresses': vip,
+      // The README's pool spreads, which rules out egress.
+      'holdfast/spread': 'false',
+    };
     const service = {
       kind: 'Service',
-      metadata: { name, annotations: { 'holdfast/egress': 'true', 'holdfast/addresses': vip } },
+      metadata: { name, annotations },
       spec: {
         type: 'LoadBalancer',
         externalTrafficPolicy: 'Local',

@@ -16,7 +16,7 @@ export const etcdTag = '3.5.16-0';
 /** Also serves as a pod that does nothing and has a shell. */
 export const pauseImage = `${imageRepository}/pause:3.10.1`;
 
-const tags = [
+const kubeadmTags = [
   pauseImage,
   // What kubeadm pulls before 1.34.
   `${imageRepository}/pause:3.10`,
@@ -27,11 +27,17 @@ const tags = [
 ];
 
 /** Writes an archive for `ctr images import` below `directory` and returns its path. */
-export async function buildImage(directory: string): Promise<string> {
+export function buildImage(directory: string): Promise<string> {
   const cwd = join(directory, 'image');
+  mkdirSync(join(cwd, 'root'), { recursive: true });
+  copyFileSync(join(debianLayer, 'bin/busybox'), join(cwd, 'root/sleep'));
+  return archiveImage(cwd, kubeadmTags);
+}
+
+/** Makes an image of the files in `cwd`/root, to which it adds the usual links into /usr. */
+export async function archiveImage(cwd: string, tags: readonly string[]): Promise<string> {
   const root = join(cwd, 'root');
-  mkdirSync(join(root, 'tmp'), { recursive: true });
-  copyFileSync(join(debianLayer, 'bin/busybox'), join(root, 'sleep'));
+  mkdirSync(join(root, 'tmp'));
   for (const name of ['bin', 'sbin', 'lib', 'lib64']) symlinkSync(`usr/${name}`, join(root, name));
   await must(['tar', '-C', root, '-cf', 'layer.tar', '.'], { cwd });
   const digest = createHash('sha256').update(readFileSync(join(cwd, 'layer.tar')));

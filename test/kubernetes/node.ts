@@ -11,6 +11,7 @@ import { debianLayer, type Program, programLayer } from './binaries.ts';
 import { pauseImage } from './image.ts';
 
 export const podNetwork = '10.244.0.0/16';
+export const cniConfigFile = '/etc/cni/net.d/lab.conflist';
 
 const containerdConfig = `version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -36,9 +37,10 @@ ConditionPathExists=/var/lib/kubelet/config.yaml
 ConditionPathExists=${kubeletGate}
 [Service]
 EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
 ExecStart=/usr/bin/kubelet --config=/var/lib/kubelet/config.yaml \\
   --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \\
-  --kubeconfig=/etc/kubernetes/kubelet.conf $KUBELET_KUBEADM_ARGS
+  --kubeconfig=/etc/kubernetes/kubelet.conf $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
 Restart=always
 RestartSec=1
 [Install]
@@ -187,7 +189,7 @@ export class KubernetesNode {
       ipam: { type: 'host-local', subnet: this.#podSubnet(this.host) },
     };
     const network = { cniVersion: '0.4.0', name: 'lab', plugins: [bridge] };
-    await this.write('/etc/cni/net.d/lab.conflist', JSON.stringify(network));
+    await this.write(cniConfigFile, JSON.stringify(network));
     await this.#script([
       ': >/etc/resolv.conf',
       `printf '127.0.0.1 localhost\\n${this.host.address} ${this.name}\\n' >/etc/hosts`,

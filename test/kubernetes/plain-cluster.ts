@@ -23,21 +23,64 @@ import { kubeadmConfig, preflight } from './recipe.ts';
 const slowly = { timeoutMs: 5 * patienceMs };
 const patches = '/root/patches';
 
+function sharedDirectory(lab: Lab): string {
+  return join(lab.directory, 'images');
+}
+
 /** Also copies the program to the nodes. */
 export async function webPodSpec(nodes: readonly KubernetesNode[]): Promise<object> {
+  const listenOn = nodes.some(({ host }) => host.address6 !== null) ? ['::'] : [];
   const path = '/srv/service-pod.mts';
   const program = readFileSync(new URL('service-pod.ts', import.meta.url), 'utf8');
   for (const node of nodes) await node.write(path, program);
   const container = {
     name: 'web',
     image: defaultImage,
-    command: ['/usr/lib/holdfast/bin/node', path, '$(NODE)', `${ports.tcp}`, `${ports.udp}`],
+    command: [
+      '/usr/lib/holdfast/bin/node',
+      path,
+      '$(NODE)',
+      `${ports.tcp}`,
+      `${ports.udp}`,
+      ...listenOn,
+    ],
     env: [{ name: 'NODE', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } }],
     volumeMounts: [{ name: 'program', mountPath: path }],
+    // Without a request, the pod would starve while its node is busy.
+    resources: { requests: { cpu: '100m' } },
     startupProbe: { tcpSocket: { port: ports.tcp }, periodSeconds: 1, failureThreshold: 300 },
   };
   return { containers: [container], volumes: [{ name: 'program', hostPath: { path } }] };
 }
+
+/** What connects the pods, and forwards the traffic of Services. */
+export interface ClusterNetwork {
+  readonly ipv6: boolean;
+  /** Fields of kubeadm's ClusterConfiguration. */
+  readonly kubeadm: object;
+  /** The DaemonSet in kube-system that a node needs to forward. */
+  readonly daemonSet: string;
+  /** Runs on the booted nodes, before kubeadm. */
+  prepare?(cluster: PlainCluster): Promise<void>;
+  /** Runs once the API is up. */
+  install(cluster: PlainCluster): Promise<void>;
+}
+
+/** The bridge that every node has, and kube-proxy. */
+const withKubeProxy: ClusterNetwork = {
+  ipv6: false,
+  kubeadm: {},
+  daemonSet: 'kube-proxy',
+  async install(cluster) {
+    // kube-proxy gets its programs from the node, as the control plane does.
+    const paths = { programs: '/usr', alternatives: '/etc/alternatives' };
+    const volumes = Object.entries(paths).map(([name, path]) => ({ name, hostPath: { path } }));
+    const volumeMounts = Object.entries(paths).map(([name, mountPath]) => ({ name, mountPath }));
+    const spec = { containers: [{ name: 'kube-proxy', volumeMounts }], volumes };
+    const patch = JSON.stringify({ spec: { template: { spec } } });
+    await cluster.kubectl(`-n kube-system patch daemonset kube-proxy --patch ${patch}`);
+  },
+};
 
 export class PlainCluster implements AsyncDisposable {
   readonly lab: Lab;
@@ -45,8 +88,13 @@ export class PlainCluster implements AsyncDisposable {
   readonly nodes: readonly KubernetesNode[];
   /** The administrator's file. */
   readonly kubeconfig: string;
+  /** The only directory of this machine that the nodes see. */
+  readonly shared: string;
+  readonly #network: ClusterNetwork;
 
-  private constructor(lab: Lab, nodes: readonly KubernetesNode[]) {
+  private constructor(lab: Lab, nodes: readonly KubernetesNode[], network: ClusterNetwork) {
+    this.#network = network;
+    this.shared = sharedDirectory(lab);
     this.lab = lab;
     this.nodes = nodes;
     this.kubeconfig = join(lab.directory, 'admin.conf');
@@ -57,20 +105,25 @@ export class PlainCluster implements AsyncDisposable {
    *
    * @param rewire changes the network before the hosts boot
    */
-  static async start(hosts: number, rewire?: (lab: Lab) => Promise<void>): Promise<PlainCluster> {
+  static async start(
+    hosts: number,
+    rewire?: (lab: Lab) => Promise<void>,
+    network = withKubeProxy,
+  ): Promise<PlainCluster> {
     binary('helm');
     process.umask(0o022);
-    const lab = await createLab({ hosts });
+    const lab = await createLab({ hosts, ipv6: network.ipv6 });
     try {
       await rewire?.(lab);
-      const target = join(lab.directory, 'images');
+      const target = sharedDirectory(lab);
       const labImage = await buildImage(target);
       const [archive, nodes] = await Promise.all([
         buildOciImage({ architectures: [architecture], target, quick: true }),
         Promise.all(lab.hosts.map((host) => KubernetesNode.boot(lab, host, target, labImage))),
       ]);
       await Promise.all(nodes.map((node) => node.shareProgramsOnlyThrough(patches)));
-      const cluster = new PlainCluster(lab, nodes);
+      const cluster = new PlainCluster(lab, nodes, network);
+      await network.prepare?.(cluster);
       await Promise.all([
         cluster.#init(),
         ...nodes.map(({ system }) => system.sh(`ctr -n k8s.io images import ${archive}`)),
@@ -96,7 +149,10 @@ export class PlainCluster implements AsyncDisposable {
       kind: 'InitConfiguration',
       patches: { directory: patches },
     };
-    const documents = [kubeadmConfig(`${node.host.address}:6443`), stringify(settings)];
+    const documents = [
+      kubeadmConfig(`${node.host.address}:6443`, this.#network.kubeadm),
+      stringify(settings),
+    ];
     await node.write('/root/kubeadm.yaml', documents.join('---\n'));
     await node.system.must(
       `kubeadm init --config /root/kubeadm.yaml ${preflight}`.split(' '),
@@ -104,14 +160,7 @@ export class PlainCluster implements AsyncDisposable {
     );
     const admin = await node.system.sh('cat /etc/kubernetes/admin.conf');
     writeFileSync(this.kubeconfig, admin, { mode: 0o600 });
-
-    // kube-proxy gets its programs from the node, as the control plane does.
-    const paths = { programs: '/usr', alternatives: '/etc/alternatives' };
-    const volumes = Object.entries(paths).map(([name, path]) => ({ name, hostPath: { path } }));
-    const volumeMounts = Object.entries(paths).map(([name, mountPath]) => ({ name, mountPath }));
-    const spec = { containers: [{ name: 'kube-proxy', volumeMounts }], volumes };
-    const patch = JSON.stringify({ spec: { template: { spec } } });
-    await this.kubectl(`-n kube-system patch daemonset kube-proxy --patch ${patch}`);
+    await this.#network.install(this);
     await this.#untilReady(['n1']);
   }
 
@@ -125,7 +174,8 @@ export class PlainCluster implements AsyncDisposable {
 
   async #untilReady(names: readonly string[]): Promise<void> {
     await this.untilKubectl(`wait --for=condition=Ready node ${names.join(' ')}`);
-    await this.untilKubectl('-n kube-system rollout status --timeout=30s daemonset/kube-proxy');
+    const { daemonSet } = this.#network;
+    await this.untilKubectl(`-n kube-system rollout status --timeout=30s daemonset/${daemonSet}`);
   }
 
   /** Starts service-pod.ts on a node, on the Node.js of the Holdfast image, as `web-NODE`. */

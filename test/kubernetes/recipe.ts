@@ -24,7 +24,7 @@ const slowly = { timeoutMs: 5 * patienceMs };
 export const preflight = '--ignore-preflight-errors SystemVerification';
 
 /** Without an endpoint, kubeadm points all clients at the first host. */
-export function kubeadmConfig(controlPlaneEndpoint?: string): string {
+export function kubeadmConfig(controlPlaneEndpoint?: string, clusterSettings: object = {}): string {
   const documents = [
     {
       apiVersion: 'kubeadm.k8s.io/v1beta4',
@@ -37,6 +37,7 @@ export function kubeadmConfig(controlPlaneEndpoint?: string): string {
       // RSA handshakes and key generation would take much of a small machine's CPU.
       encryptionAlgorithm: 'ECDSA-P256',
       networking: { podSubnet: podNetwork },
+      ...clusterSettings,
     },
     {
       apiVersion: 'kubelet.config.k8s.io/v1beta1',

@@ -2,7 +2,7 @@
  * Continuous TCP traffic from the LAN to service-pod.ts behind each VIP. Some of the new
  * connections stay open and keep sending, so that there are established connections of every age.
  */
-import { connect, type Socket } from 'node:net';
+import { connect, isIPv6, type Socket } from 'node:net';
 import { monotonicMs } from '../lab/harness/clock.ts';
 import {
   serveStation,
@@ -17,6 +17,11 @@ export interface TrafficConfig {
   readonly everyMs: number;
   /** How many of the first connections stay open. */
   readonly keptAtOnce?: number;
+  /**
+   * Binds each socket before it connects. The kernel otherwise gives one port to connections to
+   * different VIPs, and Cilium confuses two of those if they reach the same pod.
+   */
+  readonly bindsFirst?: boolean;
   /** A new connection fails if the pod's greeting takes longer. */
   readonly connectTimeoutMs: number;
   /** An established connection is lost if it gets no echo for this long. */
@@ -40,6 +45,7 @@ export interface Established {
   answeredAt: number;
   /** Null while it is open; otherwise `timeout`, `closed` or an error code. */
   lost: string | null;
+  lostAt?: number;
 }
 
 export interface VipTraffic {
@@ -65,6 +71,7 @@ function keep(socket: Socket, node: string): Established {
   const sender = setInterval(() => socket.write('.'), kept.sendEveryMs);
   const lose = (reason: string): void => {
     record.lost ??= reason;
+    record.lostAt ??= monotonicMs();
     clearInterval(sender);
     socket.destroy();
   };
@@ -81,7 +88,8 @@ function keep(socket: Socket, node: string): Established {
 async function attempt(host: string, traffic: VipTraffic): Promise<void> {
   const startedAt = monotonicMs();
   traffic.pending.push(startedAt);
-  const socket = connect({ host, port: config.port, noDelay: true });
+  const bound = config.bindsFirst ? { localAddress: isIPv6(host) ? '::' : '0.0.0.0' } : {};
+  const socket = connect({ host, port: config.port, noDelay: true, ...bound });
   // The socket is bound in the next tick, and no longer reports its port after a failure.
   let localPort = 0;
   process.nextTick(() => {

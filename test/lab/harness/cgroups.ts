@@ -8,7 +8,7 @@ const kubeletControllers = ['cpu', 'cpuset', 'memory', 'pids'];
 /** A cgroup stays busy until its killed processes have exited. */
 const REMOVAL_ATTEMPTS = 100;
 
-function unifiedRoot(): string | undefined {
+export function unifiedRoot(): string | undefined {
   return /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/mounts', 'utf8'))?.[1];
 }
 
