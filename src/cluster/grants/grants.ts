@@ -42,7 +42,8 @@ import { allVips } from './host.ts';
 /**
  * A stopping agent waits for its VIPs to move, but gives up after this long without progress, or
  * after one promise if that is longer. Busy hosts have a long promise, and commit slowly too. If
- * the agent gives up too early, its VIPs wait for its grant to end, and their connections are reset.
+ * the agent gives up too early, its VIPs wait for its grant to end, and their connections are
+ * reset.
  */
 const LEAVE_STEP_MS: Millis = 300;
 /** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
