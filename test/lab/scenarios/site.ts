@@ -108,7 +108,9 @@ export class Site {
       this.startApiServers(voters.map(({ name }) => this.lab.host(name))),
       ...this.#nodes.map((host) => this.startProxy(host)),
     ]);
-    const connect = ['kubernetes', 'connect', '--no-discovery', '--kubeconfig', api.kubeconfig];
+    // The API server outlives a scenario, so this cluster takes over the last one's account.
+    const flags = ['--no-discovery', '--yes', '--kubeconfig', api.kubeconfig];
+    const connect = ['kubernetes', 'connect', ...flags];
     await this.lab.host('n1').must(connect);
   }
 
