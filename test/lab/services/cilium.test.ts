@@ -183,7 +183,8 @@ test('the entries that a SYN flood has left in Cilium do not fill the table of a
   };
   await using clients = new Clients();
   await clients.open(['cluster']);
-  const drop = `type filter hook input priority 0; tcp dport ${firstPort}-${firstPort + syns} drop;`;
+  const unanswered = `${firstPort}-${firstPort + syns}`;
+  const drop = `type filter hook input priority 0; tcp dport ${unanswered} drop;`;
   await shell(lab.client, `nft 'table inet deaf { chain c { ${drop} }; }'`);
   await run(
     lab.client,
