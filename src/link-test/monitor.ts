@@ -31,6 +31,8 @@ const MAX_EXCHANGES = 2 * CONFIRMATIONS;
 const FIRST_PAUSE_MS: Millis = 100;
 /** A new leader waits this long before it repeats the test, because it has more urgent work. */
 const AFTER_ELECTION_MS: Millis = 1_000;
+/** While an untested member is down, the leader looks this often whether it is back. */
+const AWAITED_EVERY_MS: Millis = 1_000;
 const STEP_TIMEOUT_MS: Millis = 3_000;
 
 export interface PathMonitorDeps {
@@ -55,6 +57,12 @@ export class PathMonitor {
    * round is due.
    */
   #tested = '';
+  /**
+   * The members that were down when the last round began, and have no result yet. Once such a
+   * member is back, it can get a VIP, and would forward connections into a filter that nobody knows
+   * of. So its return makes a round due.
+   */
+  #awaited: readonly NodeId[] = [];
   #dueAt: Millis = 0;
   #pauseMs: Millis = FIRST_PAUSE_MS;
   #isCheckScheduled = false;
@@ -108,20 +116,24 @@ export class PathMonitor {
 
   /** Runs a round if one is due, or if there is something new to test. */
   async #check(): Promise<void> {
-    const { clock, log } = this.#deps;
+    const { clock, log, node, reachable } = this.#deps;
     this.#isCheckScheduled = false;
     if (this.#seen === null || this.#isRunning) return;
     const { term, state } = this.#seen;
     const subjects = subjectsOf(state);
     const inputs = JSON.stringify([subjects, state.members.map(({ macs }) => macs)]);
-    if (inputs !== this.#tested) {
+    const up = new Set([node.view().selfId, ...reachable()]);
+    if (inputs !== this.#tested || this.#awaited.some((id) => up.has(id))) {
       this.#tested = inputs;
       this.#pauseMs = FIRST_PAUSE_MS;
     } else if (clock.now() < this.#dueAt) {
+      const longestMs = this.#awaited.length > 0 ? AWAITED_EVERY_MS : EVERY_MS;
       if (subjects.length > 0 || state.paths?.length !== 0)
-        this.#checkAfter(this.#dueAt - clock.now(), false);
+        this.#checkAfter(Math.min(this.#dueAt - clock.now(), longestMs), false);
       return;
     }
+    const members = new Set(subjects.flatMap(({ members }) => members));
+    this.#awaited = [...members.difference(up)].filter((id) => !hasResult(state.paths ?? [], id));
     this.#isRunning = true;
     let hasPassed = false;
     try {
@@ -196,6 +208,10 @@ function faultsIn(paths: readonly LinkPaths[]): readonly PathFault[] {
       link.members.flatMap((to) => faultOf(resultOf(link, from, to), from, to)),
     ),
   );
+}
+
+function hasResult(paths: readonly LinkPaths[], id: NodeId): boolean {
+  return paths.some((link) => link.members.some((to) => resultOf(link, id, to) !== 'untested'));
 }
 
 function hasPassed(link: LinkPaths): boolean {

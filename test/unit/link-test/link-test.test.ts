@@ -196,6 +196,21 @@ test('a plain network passes at once, and 5% loss changes nothing in an hour', a
   assert.equal(model.commits, 1);
 });
 
+test('a member that missed the first test is tested as soon as it is back', async () => {
+  const model = new Model();
+  for (const id of ids) model.antiSpoofing.add(id);
+  model.down.add('n3');
+  await model.clock.advance(MINUTE_MS);
+  assert.equal(model.paths(), 'source@n1 untested untested');
+  // n3 returns just after a round, which is the worst time.
+  const { frames } = model;
+  while (model.frames === frames) await model.clock.advance(100);
+  await model.clock.advance(5_000);
+  model.down.clear();
+  await model.clock.advance(10_000);
+  assert.equal(model.paths(), 'source@n1 source@n1 source@n2');
+});
+
 const networks: Readonly<Record<string, readonly [(model: Model) => unknown, string]>> = {
   'an anti-spoofing filter on one port': [
     (model) => model.antiSpoofing.add('n3'),
