@@ -29,7 +29,7 @@ const config = {
   nodeIds: [],
   findings: noFindings,
   deadNodes: allAlive,
-  format: 10,
+  format: 12,
 } as unknown as ControllerConfig;
 
 /** The Services `dns`, with pods on n1 to n3, and `web`, with one on n1. */
@@ -66,8 +66,10 @@ function findingsCommand(
 }
 
 test('the agent learns the kubelets at internal addresses, if it has a use for them', () => {
+  // Avoiding dead nodes is a use in itself.
+  const without = { ...config, connection: { ...config.connection, ignoresDeadNodes: true } };
   const kubelets = (seen: ReturnType<typeof observed>): unknown =>
-    reconcile(config, new Map(), seen).changes.find((it) => it.type === 'kubelets')?.kubelets;
+    reconcile(without, new Map(), seen).changes.find((it) => it.type === 'kubelets')?.kubelets;
   assert.deepEqual(kubelets(observed([2, 3])), [
     { id: 'm2', node: 'n2', address: '10.1.0.2', port: 10_250, isAssumed: true },
   ]);
