@@ -40,6 +40,10 @@ const RETRY_MS: Millis = 5_000;
  * then creates a new conntrack entry, through which the pod would keep the VIP as its source. So
  * the flows are deleted a second time after this delay. By then no such entry can arise, because
  * replies go to the next holder, or kube-proxy has removed the endpoint.
+ *
+ * A VIP of a pool with a gateway also gets a second sweep after it has arrived. If the pool's
+ * interface has just come back, the route through the gateway can still be missing at the first
+ * sweep. A steady UDP flow then takes the default route, and keeps the node's address.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
@@ -102,6 +106,8 @@ export class NftEgress implements EgressTable {
   readonly #translated = new Set<string>();
   /** For each VIP in `#translated` that no longer has a rule, when its second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
+  /** For each VIP with a gateway that has just got its rule, when its second sweep is due. */
+  readonly #routedAt = new Map<string, Millis>();
   /** The VIPs that this host has given up in {@link leave} or {@link close}. */
   #dropped: ReadonlySet<string> = new Set();
   #conntrack: Conntrack | null = null;
@@ -185,6 +191,7 @@ export class NftEgress implements EgressTable {
     this.#dropped = new Set(this.#translated);
     this.#translated.clear();
     this.#sweepAt.clear();
+    this.#routedAt.clear();
     this.#wanted = [];
     this.#written = this.#wanted;
     this.#check.expect(0);
@@ -230,7 +237,7 @@ export class NftEgress implements EgressTable {
       this.#translated.add(address);
       this.#sweepAt.delete(address);
     }
-    const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
+    const isOutdated = outdatedFlows(this.#sweptRules(rules, beganAt), rules, this.#translated);
     // Take the VIPs that this script removes out of `#written` before it runs. Reply ports are
     // opened for the VIPs in `#written`, and must not be opened again while their filter rules are
     // being removed.
@@ -254,6 +261,25 @@ export class NftEgress implements EgressTable {
     this.#conntrack ??= new Conntrack();
     await this.#conntrack.endMatching(this.#translated, isOutdated);
     for (const address of this.#translated.difference(vips)) this.#noteSweep(address, beganAt);
+  }
+
+  /**
+   * The rules in the kernel with which conntrack agrees. A rule whose second sweep is due is left
+   * out, so that it counts as new again. This also schedules that sweep for each new rule.
+   */
+  #sweptRules(rules: readonly EgressRule[], now: Millis): readonly EgressRule[] | null {
+    const written = vipsOf(this.#written ?? []);
+    for (const { address, gatewaySlot } of rules) {
+      const hasArrived = gatewaySlot !== undefined && !written.has(address);
+      if (hasArrived) this.#routedAt.set(address, now + SECOND_SWEEP_MS);
+    }
+    const due = new Set<string>();
+    for (const [address, dueAt] of this.#routedAt) {
+      if (dueAt <= now) due.add(address);
+      else this.#refreshAt = Math.min(this.#refreshAt, dueAt);
+    }
+    for (const address of due) this.#routedAt.delete(address);
+    return this.#written?.filter(({ address }) => !due.has(address)) ?? null;
   }
 
   /**
