@@ -197,8 +197,8 @@ test('after a read-only disk, the next agent may miss Service holders for one gr
   );
 });
 
-test('while a bridged holder hangs, a verdict other than HEALTHY need not name its VIP', () => {
-  for (const kind of ['hung-host', 'hung-agent'] as const) {
+test('while a bridged holder is silent, a verdict other than HEALTHY need not name its VIP', () => {
+  for (const kind of ['hung-host', 'hung-agent', 'cable', 'power'] as const) {
     excusesOnly(
       {
         rule: 1,
@@ -215,7 +215,7 @@ test('while a bridged holder hangs, a verdict other than HEALTHY need not name i
         'a client on a node': { client: onNode },
         'another host hangs': { steps: [[fault(kind), 'n3', 10, null]] },
         'the hang is over': { steps: [[fault(kind), 'n2', 1, 4]] },
-        'a power loss': { steps: [[fault('power'), 'n2', 10, null]] },
+        'a stopped agent': { steps: [[fault('stopped-agent'), 'n2', 10, null]] },
       },
     );
   }

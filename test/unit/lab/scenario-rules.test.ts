@@ -403,7 +403,8 @@ test('the VIPs of such an agent may count as held for one grant', () => {
   assert.deepEqual(broken(script), []);
   assert.deepEqual(broken({ ...script, ...heldBy('n1') }), ['1 n2']);
   assert.deepEqual(broken({ ...script, states: [] }), ['1 n2']);
-  assert.deepEqual(broken({ ...script, holders: () => ['n1'] }), ['1 n2']);
+  // The next agent waits on every member that takes part in spreading, not only on the holder.
+  assert.deepEqual(broken({ ...script, holders: () => ['n1'] }), []);
   assert.deepEqual(broken({ ...script, steps: returned(3) }), ['1 n2']);
 });
 

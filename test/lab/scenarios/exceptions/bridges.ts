@@ -10,7 +10,7 @@ import {
   within,
 } from '../history.ts';
 import type { Violation } from '../rules.ts';
-import { isOutside, type ServicePlan, type State, vipsOf } from '../scenario.ts';
+import { isOutside, type ServicePlan, type State, type Step, vipsOf } from '../scenario.ts';
 import { candidatesOf, faultsDuring } from '../soundness.ts';
 import { type Exception, isProbed, plansOf, SAMPLE_AGE_MS } from './context.ts';
 
@@ -18,6 +18,12 @@ import { type Exception, isProbed, plansOf, SAMPLE_AGE_MS } from './context.ts';
 const PROBED_MS = 30_000;
 /** A run of failures that is less likely than this is an outage, and not bad luck. */
 const LEAST_CHANCE = 1e-4;
+const silencingSteps: readonly (Step['kind'] | undefined)[] = [
+  'hung-host',
+  'hung-agent',
+  'cable',
+  'power',
+];
 
 export const bridges: readonly Exception[] = [
   {
@@ -30,19 +36,18 @@ export const bridges: readonly Exception[] = [
       (reportsOnlyBridge(violation, history) || isDroppedByBridge(violation, history)),
   },
   {
-    name: 'The finding about a bridged holder disappears while that holder hangs',
+    name: 'The finding about a bridged holder disappears while that holder is silent',
     rules: [1],
     limit: 'docs/design/connections.md#a-status-that-is-briefly-wrong',
     applies: (violation, history) => {
       const holders = holdersDuring(history, violation.client?.vip ?? '', violation);
-      const isHungHolder = ({ step, hosts }: Period): boolean =>
-        (step?.kind === 'hung-host' || step?.kind === 'hung-agent') &&
-        hosts.some((it) => holders.has(it));
+      const isSilentHolder = ({ step, hosts }: Period): boolean =>
+        silencingSteps.includes(step?.kind) && hosts.some((it) => holders.has(it));
       return (
         currentState(history).network === 'bridged-nics' &&
         violation.sample?.verdict !== 'healthy' &&
         isDroppedByBridge(violation, history) &&
-        faultsDuring(history, violation).some(isHungHolder)
+        faultsDuring(history, violation).some(isSilentHolder)
       );
     },
   },

@@ -1,15 +1,8 @@
 /** Exceptions to rules 1 and 2: where `status` may be wrong, mostly for a short time. Pure. */
-import {
-  type History,
-  holdersDuring,
-  type Period,
-  periodsDuring,
-  stateAt,
-  within,
-} from '../history.ts';
+import { type History, type Period, periodsDuring, stateAt, within } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import { type Step, vipsOf } from '../scenario.ts';
-import { cuts, type Exception, firstGrantMs, plansOf, SAMPLE_AGE_MS } from './context.ts';
+import { cuts, type Exception, firstGrantMs, plansOf } from './context.ts';
 
 /** A member whose cable is back reconnects within this time. */
 const RECONNECT_MS = 2_000;
@@ -77,7 +70,7 @@ export const verdicts: readonly Exception[] = [
         (period) =>
           period.step?.kind === 'lost-quorum' &&
           period.hosts.includes(holder) &&
-          heldSpreadVip(holder, period, history),
+          wasSpreading(period, history),
       );
     },
   },
@@ -125,13 +118,4 @@ function reportsOnlyUnconfirmedMoves({ sample, member, at }: Violation, history:
 /** Every member on the link takes part in spreading, not only the holder. */
 function wasSpreading({ from }: Period, history: History): boolean {
   return stateAt(history, from).services.some(({ policy }) => policy === 'spread');
-}
-
-/** Whether the host held a spread VIP when the period began. */
-function heldSpreadVip(host: string, { from }: Period, history: History): boolean {
-  const span = { since: from - SAMPLE_AGE_MS, at: from };
-  return stateAt(history, from)
-    .services.filter(({ policy }) => policy === 'spread')
-    .flatMap(vipsOf)
-    .some((vip) => holdersDuring(history, vip, span).has(host));
 }
