@@ -77,18 +77,6 @@ export const hangs: readonly Exception[] = [
     applies: isTakenForEarlierConnection,
   },
   {
-    name: 'While the only voter hangs, its Service connections wait for 40 s',
-    rules: [12],
-    limit: 'docs/design/connections.md#a-host-that-answers-again',
-    applies: (violation, history) => {
-      const voters = stateAt(history, violation.at).hosts.filter(({ role }) => role === 'voter');
-      return faultsOfServer(violation, history).some(
-        ({ step, hosts }) =>
-          step?.kind === 'hung-host' && voters.every(({ name }) => hosts.includes(name)),
-      );
-    },
-  },
-  {
     name: 'In a pool with `release`, the fence of a hung agent stops its connections',
     rules: [12],
     limit: 'docs/design/connections.md#an-agent-that-is-not-running',
