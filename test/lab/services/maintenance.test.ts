@@ -135,21 +135,21 @@ test('a dual-stack Service uses one pool, and an edited Service leaves a shared 
   await lab.host('n1').must('pool add four 10.77.0.240/30 --priority 1'.split(' '));
   const annotations = { 'holdfast/sharing-key': 'k', 'holdfast/addresses': '' };
   const selector = { app: 'web' };
-  await cluster.expose('older', [], { spec: { ...udp, selector }, annotations });
+  await cluster.expose('older', [], { spec: { ...tcp, selector }, annotations });
   await untilShown('older', 'main');
-  await cluster.expose('younger', [], { spec: { ...tcp, selector }, annotations });
+  await cluster.expose('younger', [], { spec: { ...udp, selector }, annotations });
   await untilShown('younger', 'main');
   const shared = await addressesOf('younger');
   assert.deepEqual([shared.length, await addressesOf('older')], [2, shared]);
   await client.untilNodes(shared, /^n\d$/);
 
   await using traffic = await ServiceTraffic.start(lab, shared, { silenceTimeoutMs: patienceMs });
-  await kubectl('patch service older --patch={"spec":{"selector":{"app":"other"}}}');
+  await kubectl('patch service younger --patch={"spec":{"selector":{"app":"other"}}}');
   await until(
-    async () => (await addressesOf('older')).filter((it) => !shared.includes(it)).length === 2,
+    async () => (await addressesOf('younger')).filter((it) => !shared.includes(it)).length === 2,
     { what: 'other addresses' },
   );
-  assert.deepEqual(await addressesOf('younger'), shared);
+  assert.deepEqual(await addressesOf('older'), shared);
   await traffic.served();
   await traffic.settled();
   for (const vip of shared) assert.deepEqual(harm(await traffic.report(vip)), {});
