@@ -326,6 +326,10 @@ test('a holder that wins its VIP back without a quorum finds reused client ports
   const ports = 'net.ipv4.ip_local_port_range="20000 20999" net.ipv4.tcp_max_tw_buckets=0';
   await shell(lab.client, `sysctl -qw ${ports}`);
   assert.equal(nodesIn(await client.replies(vip, { sources: Array(1_000).fill(null) })), all);
+  // The holder would go on tracking a connection whose close the cut interrupts, and would take a
+  // later one from the same port for its own. That is a documented limit.
+  const closing = `ss -Htn state connected dst ${vip} 'sport >= 20000 and sport <= 20999'`;
+  await until(async () => (await shell(lab.client, closing)).trim() === '', { what: 'all closes' });
 
   await lab.switch.cut(victim.name);
   await client.untilNodes([vip], without(victim));
