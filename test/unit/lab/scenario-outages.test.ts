@@ -178,6 +178,9 @@ test('a holder that does not forward excuses its outside clients, where the prob
   assert.ok(!breaks(service, [holder], { service: { protocols: ['udp'] } }));
   assert.ok(!breaks(service, [holder], { service: { sourceRanges: 'router' } }));
   assert.ok(breaks(serviceOnNode, [holder], { state }));
+  const bridged = { network: 'bridged-nics' } as const;
+  assert.ok(!breaks(service, [holder], { state: bridged, service: { policy: 'Cluster' } }));
+  assert.ok(breaks(service, [holder], { state: bridged, service: { policy: 'Local' } }));
 });
 
 test('another node that does not forward excuses only a spread Service that cannot be probed', () => {

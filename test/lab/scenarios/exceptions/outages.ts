@@ -82,7 +82,12 @@ function unnoticedDrops(violation: Violation, history: History): readonly Unnoti
   );
   const holders = holdersDuring(history, client.vip, violation);
   return plansOf(violation, history).flatMap(([service, state]) => {
+    // On bridged NICs, each node reaches only its own pods. So no node answers every probe of a
+    // `Cluster` Service with pods on several nodes. `status` must still report that.
+    const isEveryNodeFailing =
+      state.network === 'bridged-nics' && service.policy === 'Cluster' && service.pods.length > 1;
     const canCompare =
+      !(violation.rule === 13 && isEveryNodeFailing) &&
       isProbed(service, state) &&
       hasQuorum(state, faults) &&
       hasSoundCandidate(service, state, faults);
