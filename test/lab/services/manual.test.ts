@@ -140,7 +140,10 @@ async function untilReplies(
 const fromBothPods = (replies: readonly string[]): boolean => nodesIn(replies) === 'n2,n3';
 
 test('every guide with a manifest is tested here', () => {
-  const pages = globSync('*.md', { cwd: guides }).filter((page) => manifestsOf(page).length > 0);
+  // Cilium's policy needs Cilium. test/cilium/network-policy.ts applies one with the same rule.
+  const hasManifest = (page: string): boolean =>
+    manifestsOf(page).some(({ kind }) => kind !== 'CiliumNetworkPolicy');
+  const pages = globSync('*.md', { cwd: guides }).filter(hasManifest);
   assert.deepEqual(pages.sort(), [...Object.keys(poolAddresses), ...pagesWithServices].sort());
 });
 
