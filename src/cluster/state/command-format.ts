@@ -43,8 +43,10 @@ function poolRules(format: number): readonly Rule[] {
 /**
  * The rules of the next state format, which is not released yet. Add the rules for new fields here.
  */
-export const unreleased: readonly Rule[] = [
-  ...poolRules(13),
+export const unreleased: readonly Rule[] = [...poolRules(14)];
+
+/** The rules of the released formats after {@link OLDEST_WRITTEN_FORMAT}. They never change. */
+const released: readonly Rule[] = [
   rule(13, 'set-member', ({ isDrainForced }) => isDrainForced),
   rule(13, 'set-allocations', ({ put }) =>
     put.some(
@@ -53,9 +55,6 @@ export const unreleased: readonly Rule[] = [
   ),
   rule(13, 'set-allocations', ({ former }) => former?.put.some((it) => it.reservedUntilWallMs)),
 ];
-
-/** The rules of the released formats after {@link OLDEST_WRITTEN_FORMAT}. They never change. */
-const released: readonly Rule[] = [];
 
 const rules: readonly Rule[] = [...unreleased, ...released];
 

@@ -38,7 +38,7 @@ function formatOf(fields: object): number {
 
 /** The fields of the released formats, one per line. A release adds its new fields. */
 const frozen = read('spec-fields-released.txt').trim().split('\n');
-const NEWEST_RELEASED = 12;
+const NEWEST_RELEASED = 13;
 
 /** Each field of the unreleased format, with a spec that uses it and no other such field. */
 const samples: Readonly<Record<string, Sample>> = {};
