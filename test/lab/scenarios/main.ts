@@ -1,6 +1,6 @@
 /**
  * `make scenarios`: plays generated scenarios in parallel lanes, then shrinks those that failed.
- * docs/contributing/testing.md#generated-scenarios lists the options.
+ * README.md beside this file lists the options.
  */
 import { createHash } from 'node:crypto';
 import {

@@ -6,9 +6,16 @@ import { test } from 'node:test';
 import { anchorOf } from '../../../packaging/docs/markdown.ts';
 
 const root = join(import.meta.dirname, '../../..');
-const pages = globSync(['*.md', 'docs/**/*.md', 'bench/README.md', 'test/sim/mutants/*.md'], {
-  cwd: root,
-});
+const pages = globSync(
+  [
+    '*.md',
+    'docs/**/*.md',
+    'bench/README.md',
+    'test/lab/scenarios/README.md',
+    'test/sim/mutants/*.md',
+  ],
+  { cwd: root },
+);
 
 function read(path: string): string {
   return readFileSync(join(root, path), 'utf8');

@@ -1,8 +1,6 @@
 /** The rules of generated scenarios, their exceptions and the timeline, on written histories. */
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { exceptions } from '../../lab/scenarios/exceptions/all.ts';
 import { emptyHistory, type History, type Sample } from '../../lab/scenarios/history.ts';
 import { findings, replyDeadline } from '../../lab/scenarios/rules.ts';
 import {
@@ -526,18 +524,6 @@ test('switching `spread` may reset only the connections that are not on the hold
     [ofService],
   );
   assert.deepEqual(broken({ ...script, breaks: [[inPod, 2, 7]] }), ['3 pod']);
-});
-
-test('the manual lists each exception with its rules and its limit', () => {
-  const page = readFileSync(
-    new URL('../../../docs/contributing/testing.md', import.meta.url),
-    'utf8',
-  );
-  const rows = exceptions.map(
-    ({ name, rules, limit }) =>
-      `| [${name}](${limit.replace('docs/', '../')}) | ${rules.join(', ')} |`,
-  );
-  assert.deepEqual(page.match(/^\| \[.*\) \| [\d, ]+ \|$/gm), rows);
 });
 
 test('the timeline shows each change once, with those that saw it', () => {
