@@ -15,6 +15,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { EgressRule, EgressTable } from '../../vip/responder.ts';
+import { hasGatewayRoute } from '../gateway/policy-routing.ts';
 import { Conntrack, endMatchingSync } from '../netlink/conntrack.ts';
 import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../nftables/nft.ts';
 import { isNftFault } from '../nftables/nft-errors.ts';
@@ -41,9 +42,10 @@ const RETRY_MS: Millis = 5_000;
  * the flows are deleted a second time after this delay. By then no such entry can arise, because
  * replies go to the next holder, or kube-proxy has removed the endpoint.
  *
- * A VIP of a pool with a gateway also gets a second sweep after it has arrived. If the pool's
- * interface has just come back, the route through the gateway can still be missing at the first
- * sweep. A steady UDP flow then takes the default route, and keeps the node's address.
+ * If a pool's interface has just come back, a VIP can arrive before the route through the pool's
+ * gateway. A steady UDP flow then takes the default route, and keeps the node's address. So such a
+ * VIP also gets a second sweep. A VIP that finds the route in place gets none, because a sweep also
+ * interrupts the UDP flows that rightly have the node's address, such as those to the node's LAN.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
@@ -106,7 +108,7 @@ export class NftEgress implements EgressTable {
   readonly #translated = new Set<string>();
   /** For each VIP in `#translated` that no longer has a rule, when its second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
-  /** For each VIP with a gateway that has just got its rule, when its second sweep is due. */
+  /** For each VIP that got its rule before its gateway's route, when its second sweep is due. */
   readonly #routedAt = new Map<string, Millis>();
   /** The VIPs that this host has given up in {@link leave} or {@link close}. */
   #dropped: ReadonlySet<string> = new Set();
@@ -265,13 +267,15 @@ export class NftEgress implements EgressTable {
 
   /**
    * The rules in the kernel with which conntrack agrees. A rule whose second sweep is due is left
-   * out, so that it counts as new again. This also schedules that sweep for each new rule.
+   * out, so that it counts as new again. This also schedules that sweep for each new rule whose
+   * gateway has no route yet.
    */
   #sweptRules(rules: readonly EgressRule[], now: Millis): readonly EgressRule[] | null {
     const written = vipsOf(this.#written ?? []);
     for (const { address, gatewaySlot } of rules) {
       const hasArrived = gatewaySlot !== undefined && !written.has(address);
-      if (hasArrived) this.#routedAt.set(address, now + SECOND_SWEEP_MS);
+      if (hasArrived && !hasGatewayRoute(gatewaySlot, address.includes(':') ? 6 : 4))
+        this.#routedAt.set(address, now + SECOND_SWEEP_MS);
     }
     const due = new Set<string>();
     for (const [address, dueAt] of this.#routedAt) {
