@@ -46,6 +46,12 @@ import { allVips } from './host.ts';
  * reset.
  */
 const LEAVE_STEP_MS: Millis = 300;
+/**
+ * Many VIPs move in batches, which on busy hosts can take longer than the 15 s after which systemd
+ * kills a stopping agent. A killed leader does not hand over the control-plane VIP. So the agent
+ * waits a whole promise only for this long, and afterward only {@link LEAVE_STEP_MS}.
+ */
+const SLOW_MOVES_MS: Millis = 5_000;
 /** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
 const LAST_MOVES_MS: Millis = 3_000;
 const LAST_MOVES_POLL_MS: Millis = 20;
@@ -193,10 +199,12 @@ export class Grants {
     // as live until its grant ends, and could give it the VIPs of another member that stops just
     // then.
     this.#report(node.view());
+    const slowUntil = clock.now() + SLOW_MOVES_MS;
     let before = Number.POSITIVE_INFINITY;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
       before = left;
-      const stepMs = Math.max(LEAVE_STEP_MS, node.timing().timing.promiseMs);
+      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - clock.now());
+      const stepMs = Math.max(LEAVE_STEP_MS, slowStepMs);
       await new Promise<void>((resolve) => {
         const timer = clock.after(stepMs, resolve);
         this.#onChange = () => {

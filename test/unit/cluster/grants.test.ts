@@ -314,3 +314,39 @@ for (const [promiseMs, waitMs] of [
     assert.equal(await Promise.race([leaving, setImmediate('waits')]), 'gave up');
   });
 }
+
+test('slow moves of many VIPs do not keep a stopping agent until systemd kills it', async () => {
+  const spec = { ...emptyState.spec, pools: [pool] };
+  const stateWith = (count: number): ClusterState => {
+    const own = { owner: 'a', revoked: false, index: 1 };
+    const assignments = new Map(Array.from({ length: count }, (_, at) => [`10.0.0.${at}`, own]));
+    return { ...emptyState, spec, services: { ...noServices, assignments } };
+  };
+  let state = stateWith(200);
+  const clock = new FakeClock();
+  const grants = new Grants({
+    clock,
+    log: silentLogger,
+    rng: prng(1),
+    node: {
+      view: () => ({ state, selfId: 'a', role: 'follower', appliedIndex: 1, term: 1 }),
+      isRunning: () => true,
+      timing: () => ({ timing: { promiseMs: 1_200 } }),
+    } as unknown as GrantsDeps['node'],
+    holder: { assign: () => undefined, extend: () => undefined, refusals: () => [] },
+    send: () => undefined,
+  });
+  grants.update();
+  const leaving = grants.leave().then(() => 'gave up');
+
+  // Some VIPs move in each second.
+  const outcomes: string[] = [];
+  for (let second = 1; second <= 6; second++) {
+    clock.advance(1_000);
+    outcomes.push(await Promise.race([leaving, setImmediate('waits')]));
+    state = stateWith(200 - 10 * second);
+    grants.update();
+    await setImmediate();
+  }
+  assert.deepEqual([outcomes[3], outcomes[5]], ['waits', 'gave up']);
+});
