@@ -98,6 +98,12 @@ export function hasGatewayRoute(slot: number, family: IpFamily): boolean {
   );
 }
 
+/** Whether only a default route leads to `address`. A pool's gateway replaces no other route. */
+export function takesDefaultRoute(address: string): boolean {
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return routeTo(socket, ipBytes(address), null)?.prefixLength === 0;
+}
+
 function difference<T>(
   found: readonly T[],
   wanted: readonly T[],

@@ -15,7 +15,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { EgressRule, EgressTable } from '../../vip/responder.ts';
-import { hasGatewayRoute } from '../gateway/policy-routing.ts';
+import { hasGatewayRoute, takesDefaultRoute } from '../gateway/policy-routing.ts';
 import { Conntrack, endMatchingSync } from '../netlink/conntrack.ts';
 import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../nftables/nft.ts';
 import { isNftFault } from '../nftables/nft-errors.ts';
@@ -23,7 +23,7 @@ import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import { TableCheck } from '../nftables/table-check.ts';
 import { unwatchTable, watchTable } from '../nftables/watched-tables.ts';
 import { rawNow } from '../process/clock.ts';
-import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
+import { type FlowTest, outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
   disablingScript,
   EGRESS_TABLE,
@@ -44,8 +44,8 @@ const RETRY_MS: Millis = 5_000;
  *
  * If a pool's interface has just come back, a VIP can arrive before the route through the pool's
  * gateway. A steady UDP flow then takes the default route, and keeps the node's address. So such a
- * VIP also gets a second sweep. A VIP that finds the route in place gets none, because a sweep also
- * interrupts the UDP flows that rightly have the node's address, such as those to the node's LAN.
+ * VIP also gets a second sweep. That sweep spares the flows that have a route of their own, such as
+ * those to the node's LAN. They rightly have the node's address, and a sweep could interrupt them.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
@@ -239,7 +239,7 @@ export class NftEgress implements EgressTable {
       this.#translated.add(address);
       this.#sweepAt.delete(address);
     }
-    const isOutdated = outdatedFlows(this.#sweptRules(rules, beganAt), rules, this.#translated);
+    const isOutdated = this.#flowsToSweep(rules, beganAt);
     // Take the VIPs that this script removes out of `#written` before it runs. Reply ports are
     // opened for the VIPs in `#written`, and must not be opened again while their filter rules are
     // being removed.
@@ -265,12 +265,21 @@ export class NftEgress implements EgressTable {
     for (const address of this.#translated.difference(vips)) this.#noteSweep(address, beganAt);
   }
 
+  /** Matches the flows to delete once `rules` are written, or returns null if there can be none. */
+  #flowsToSweep(rules: readonly EgressRule[], now: Millis): FlowTest | null {
+    const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
+    const lacksVip = outdatedFlows([], this.#dueForSecondSweep(rules, now), new Set());
+    if (lacksVip === null) return isOutdated;
+    return (flow, protocol) =>
+      isOutdated?.(flow, protocol) === true ||
+      (lacksVip(flow, protocol) && takesDefaultRoute(flow.answers.address));
+  }
+
   /**
-   * The rules in the kernel with which conntrack agrees. A rule whose second sweep is due is left
-   * out, so that it counts as new again. This also schedules that sweep for each new rule whose
+   * The rules whose second sweep is due. This also schedules that sweep for each new rule whose
    * gateway has no route yet.
    */
-  #sweptRules(rules: readonly EgressRule[], now: Millis): readonly EgressRule[] | null {
+  #dueForSecondSweep(rules: readonly EgressRule[], now: Millis): readonly EgressRule[] {
     const written = vipsOf(this.#written ?? []);
     for (const { address, gatewaySlot } of rules) {
       const hasArrived = gatewaySlot !== undefined && !written.has(address);
@@ -283,7 +292,7 @@ export class NftEgress implements EgressTable {
       else this.#refreshAt = Math.min(this.#refreshAt, dueAt);
     }
     for (const address of due) this.#routedAt.delete(address);
-    return this.#written?.filter(({ address }) => !due.has(address)) ?? null;
+    return rules.filter(({ address }) => due.has(address));
   }
 
   /**
