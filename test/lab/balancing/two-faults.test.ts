@@ -8,9 +8,11 @@ import { apiServerPort } from '../harness/api-server.ts';
 import { monotonicMs, until } from '../harness/clock.ts';
 import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
 import type { Host } from '../harness/host.ts';
+import { inNamespace } from '../harness/namespace.ts';
 import { addPod } from '../harness/pods.ts';
 import type { ApiServerMode } from '../harness/programs/api-server-child.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
+import { must } from '../harness/shell.ts';
 import { changeSpec } from '../harness/spec.ts';
 import { Traffic } from '../harness/traffic.ts';
 
@@ -44,6 +46,9 @@ const scenario = scenarios({
         backends: { members: { port: apiServerPort } },
       }));
     });
+    // The pod connects so often that it soon uses a port again, which is a known issue:
+    // docs/reference/known-issues.md#a-pod-on-the-former-holder-cannot-connect
+    await must(inNamespace(lab.host('n3').namespace, ['sysctl', 'net.ipv4.tcp_early_demux=0']));
     const places = [
       { from: lab.client, host: null },
       ...lab.hosts.map((host) => ({ from: host, host })),
