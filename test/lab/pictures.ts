@@ -73,8 +73,7 @@ async function captureServices(): Promise<void> {
   const cluster = await ProxiedCluster.form(lab, 'voter');
   const n1 = lab.host('n1');
   // Keeps the page short.
-  for (const name of ['kube-apiserver', 'kube-apiserver-2'])
-    await n1.must(['frontend', 'remove', name, '--yes']);
+  await n1.must(['frontend', 'remove', 'kube-apiserver-2', '--yes']);
   await n1.must(['vip', 'remove', 'fd77::100', '--yes']);
   await cluster.addNodes();
   const spec = { ipFamilyPolicy: 'SingleStack', ports: [{ name: 'http', port: 80 }] };
