@@ -48,8 +48,8 @@ import { allVips } from './host.ts';
 const LEAVE_STEP_MS: Millis = 300;
 /**
  * Many VIPs move in batches, which on busy hosts can take longer than the 15 s after which systemd
- * kills a stopping agent. A killed leader does not hand over the control-plane VIP. So the agent
- * waits a whole promise only for this long, and afterward only {@link LEAVE_STEP_MS}.
+ * kills a stopping agent. A killed leader does not hand over the control-plane VIP. So if any step
+ * has taken longer than {@link LEAVE_STEP_MS}, the agent waits only this long for all the moves.
  */
 const SLOW_MOVES_MS: Millis = 5_000;
 /** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
@@ -201,9 +201,11 @@ export class Grants {
     this.#report(node.view());
     const slowUntil = clock.now() + SLOW_MOVES_MS;
     let before = Number.POSITIVE_INFINITY;
+    let isSlow = false;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
       before = left;
-      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - clock.now());
+      const beganAt = clock.now();
+      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - beganAt);
       const stepMs = Math.max(LEAVE_STEP_MS, slowStepMs);
       await new Promise<void>((resolve) => {
         const timer = clock.after(stepMs, resolve);
@@ -213,6 +215,8 @@ export class Grants {
           resolve();
         };
       });
+      isSlow ||= clock.now() - beganAt > LEAVE_STEP_MS;
+      if (isSlow && clock.now() >= slowUntil) return;
     }
   }
 

@@ -315,7 +315,8 @@ for (const [promiseMs, waitMs] of [
   });
 }
 
-test('slow moves of many VIPs do not keep a stopping agent until systemd kills it', async () => {
+/** How long a stopping agent waits for 200 VIPs, of which five move in each step. */
+async function waitedMs(stepMs: (step: number) => number): Promise<number> {
   const spec = { ...emptyState.spec, pools: [pool] };
   const stateWith = (count: number): ClusterState => {
     const own = { owner: 'a', revoked: false, index: 1 };
@@ -337,16 +338,21 @@ test('slow moves of many VIPs do not keep a stopping agent until systemd kills i
     send: () => undefined,
   });
   grants.update();
-  const leaving = grants.leave().then(() => 'gave up');
-
-  // Some VIPs move in each second.
-  const outcomes: string[] = [];
-  for (let second = 1; second <= 6; second++) {
-    clock.advance(1_000);
-    outcomes.push(await Promise.race([leaving, setImmediate('waits')]));
-    state = stateWith(200 - 10 * second);
+  const leaving = grants.leave().then(() => true);
+  const start = clock.now();
+  for (let step = 1; !(await Promise.race([leaving, setImmediate(false)])); step++) {
+    clock.advance(stepMs(step));
+    state = stateWith(200 - 5 * step);
     grants.update();
-    await setImmediate();
   }
-  assert.deepEqual([outcomes[3], outcomes[5]], ['waits', 'gave up']);
+  return clock.now() - start;
+}
+
+test('slow moves of many VIPs do not keep a stopping agent until systemd kills it', async () => {
+  assert.equal(await waitedMs(() => 1_000), 5_000);
+  assert.equal(await waitedMs((step) => (step === 1 ? 400 : 200)), 5_000);
+});
+
+test('a stopping agent waits for all of its VIPs while each step is quick', async () => {
+  assert.equal(await waitedMs(() => 200), 8_000);
 });
