@@ -128,6 +128,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     // arrived, and the callback runs in the second.
     yieldToIo: (callback) => void setImmediate(() => setImmediate(callback)),
     onHostChange: () => {
+      c.gateways.hostChanged();
       c.addresses.hostChanged();
       c.reporter.check();
       c.frontends.check();

@@ -21,8 +21,8 @@ import {
   listRules,
   type RoutingRule,
 } from '../netlink/routing-rules.ts';
-import { decodeHops, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
-import { NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from '../netlink/socket.ts';
+import { decodeHops, routeTo } from '../netlink/rtnetlink.ts';
+import { type NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from '../netlink/socket.ts';
 import { LAST_SLOT } from './marks.ts';
 import { clashOf, FIRST_TABLE, isOurs, RTPROT_KERNEL, rulesOf } from './routing-rules.ts';
 
@@ -87,21 +87,6 @@ export function setPolicyRouting(
       return rules.stale.length + routes.stale.length > 0;
     },
   };
-}
-
-/** Whether the routing table of the pool with this slot has its route through the gateway. */
-export function hasGatewayRoute(slot: number, family: IpFamily): boolean {
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
-  socket.filter();
-  return listRoutes(socket, FIRST_TABLE + slot).some(
-    (route) => route.family === family && route.to.prefixLength === 0,
-  );
-}
-
-/** Whether only a default route leads to `address`. A pool's gateway replaces no other route. */
-export function takesDefaultRoute(address: string): boolean {
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
-  return routeTo(socket, ipBytes(address), null)?.prefixLength === 0;
 }
 
 function difference<T>(

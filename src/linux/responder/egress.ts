@@ -15,7 +15,6 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { sameData } from '../../base/same-data.ts';
 import type { EgressRule, EgressTable } from '../../vip/responder.ts';
-import { hasGatewayRoute, takesDefaultRoute } from '../gateway/policy-routing.ts';
 import { Conntrack, endMatchingSync } from '../netlink/conntrack.ts';
 import { listChains, nftPatiently, nftSync, querySocket, tableExists } from '../nftables/nft.ts';
 import { isNftFault } from '../nftables/nft-errors.ts';
@@ -23,7 +22,7 @@ import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import { TableCheck } from '../nftables/table-check.ts';
 import { unwatchTable, watchTable } from '../nftables/watched-tables.ts';
 import { rawNow } from '../process/clock.ts';
-import { type FlowTest, outdatedFlows, uncoveredFlows } from './egress-flows.ts';
+import { outdatedFlows, uncoveredFlows } from './egress-flows.ts';
 import {
   disablingScript,
   EGRESS_TABLE,
@@ -41,11 +40,6 @@ const RETRY_MS: Millis = 5_000;
  * then creates a new conntrack entry, through which the pod would keep the VIP as its source. So
  * the flows are deleted a second time after this delay. By then no such entry can arise, because
  * replies go to the next holder, or kube-proxy has removed the endpoint.
- *
- * If a pool's interface has just come back, a VIP can arrive before the route through the pool's
- * gateway. A steady UDP flow then takes the default route, and keeps the node's address. So such a
- * VIP also gets a second sweep. That sweep spares the flows that have a route of their own, such as
- * those to the node's LAN. They rightly have the node's address, and a sweep could interrupt them.
  */
 const SECOND_SWEEP_MS: Millis = 3_000;
 
@@ -108,8 +102,6 @@ export class NftEgress implements EgressTable {
   readonly #translated = new Set<string>();
   /** For each VIP in `#translated` that no longer has a rule, when its second sweep is due. */
   readonly #sweepAt = new Map<string, Millis>();
-  /** For each VIP that got its rule before its gateway's route, when its second sweep is due. */
-  readonly #routedAt = new Map<string, Millis>();
   /** The VIPs that this host has given up in {@link leave} or {@link close}. */
   #dropped: ReadonlySet<string> = new Set();
   #conntrack: Conntrack | null = null;
@@ -193,7 +185,6 @@ export class NftEgress implements EgressTable {
     this.#dropped = new Set(this.#translated);
     this.#translated.clear();
     this.#sweepAt.clear();
-    this.#routedAt.clear();
     this.#wanted = [];
     this.#written = this.#wanted;
     this.#check.expect(0);
@@ -239,7 +230,7 @@ export class NftEgress implements EgressTable {
       this.#translated.add(address);
       this.#sweepAt.delete(address);
     }
-    const isOutdated = this.#flowsToSweep(rules, beganAt);
+    const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
     // Take the VIPs that this script removes out of `#written` before it runs. Reply ports are
     // opened for the VIPs in `#written`, and must not be opened again while their filter rules are
     // being removed.
@@ -263,36 +254,6 @@ export class NftEgress implements EgressTable {
     this.#conntrack ??= new Conntrack();
     await this.#conntrack.endMatching(this.#translated, isOutdated);
     for (const address of this.#translated.difference(vips)) this.#noteSweep(address, beganAt);
-  }
-
-  /** Matches the flows to delete once `rules` are written, or returns null if there can be none. */
-  #flowsToSweep(rules: readonly EgressRule[], now: Millis): FlowTest | null {
-    const isOutdated = outdatedFlows(this.#written, rules, this.#translated);
-    const lacksVip = outdatedFlows([], this.#dueForSecondSweep(rules, now), new Set());
-    if (lacksVip === null) return isOutdated;
-    return (flow, protocol) =>
-      isOutdated?.(flow, protocol) === true ||
-      (lacksVip(flow, protocol) && takesDefaultRoute(flow.answers.address));
-  }
-
-  /**
-   * The rules whose second sweep is due. This also schedules that sweep for each new rule whose
-   * gateway has no route yet.
-   */
-  #dueForSecondSweep(rules: readonly EgressRule[], now: Millis): readonly EgressRule[] {
-    const written = vipsOf(this.#written ?? []);
-    for (const { address, gatewaySlot } of rules) {
-      const hasArrived = gatewaySlot !== undefined && !written.has(address);
-      if (hasArrived && !hasGatewayRoute(gatewaySlot, address.includes(':') ? 6 : 4))
-        this.#routedAt.set(address, now + SECOND_SWEEP_MS);
-    }
-    const due = new Set<string>();
-    for (const [address, dueAt] of this.#routedAt) {
-      if (dueAt <= now) due.add(address);
-      else this.#refreshAt = Math.min(this.#refreshAt, dueAt);
-    }
-    for (const address of due) this.#routedAt.delete(address);
-    return rules.filter(({ address }) => due.has(address));
   }
 
   /**

@@ -8,6 +8,7 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { hostOf } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
+import { sameData } from '../../base/same-data.ts';
 import { rankSubject } from '../../cluster/route-rank.ts';
 import { gatewaySlots, MAX_SLOTS } from '../../cluster/spec/pool-gateway.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
@@ -52,6 +53,10 @@ export class Gateways {
   #liveness: ReadonlyMap<string, Liveness> = new Map();
   #confirmAt: Millis = 0;
   #facts: readonly RouteFacts[] = [];
+  /** The routes whose links were up at the last check. */
+  #usable: readonly GatewayRoute[] = [];
+  /** Whether the host has changed during the check that is running. */
+  #hasMissedChange = false;
   #failure: string | null = null;
   #timer: Timer | null = null;
   #phase: 'new' | 'waiting' | 'applying' | 'stopped' = 'new';
@@ -74,6 +79,21 @@ export class Gateways {
     if (this.#phase !== 'waiting') return;
     const hasGateway = this.#deps.state().spec.pools?.some(({ gateway }) => gateway) === true;
     if (this.#timer === null && hasGateway) this.#checkAfter(0);
+  }
+
+  /**
+   * Call after a change of this host's links or addresses. Linux deletes the routes of a link that
+   * goes down. When the link is back, this host may hold a VIP on it at once. If the route through
+   * the gateway were still missing then, a pod's UDP flow would take the default route, and keep
+   * the node's address as its source for good. So such a route does not wait for the next check.
+   */
+  hostChanged(): void {
+    if (this.#phase === 'applying') this.#hasMissedChange = true;
+    if (this.#phase !== 'waiting' || this.#timer === null) return;
+    if (sameData(this.#routesOn(this.#plan()), this.#usable)) return;
+    this.#timer.cancel();
+    this.#timer = null;
+    void this.#check();
   }
 
   /**
@@ -144,9 +164,11 @@ export class Gateways {
   async #check(): Promise<void> {
     const { kernel, log, state } = this.#deps;
     this.#phase = 'applying';
+    this.#hasMissedChange = false;
     let failure: string | null = null;
     try {
       const links = this.#plan();
+      this.#usable = this.#routesOn(links);
       const facts = await kernel.apply(this.#routes);
       if (this.#isStopped()) return;
       this.#facts = facts.filter(({ route }) => links.has(route.interface));
@@ -167,6 +189,11 @@ export class Gateways {
     this.#phase = 'waiting';
     if (this.#failure !== null) this.#checkAfter(RETRY_MS);
     else if (count + this.#routes.length > 0) this.#checkAfter(CHECK_MS);
+    if (this.#hasMissedChange) this.hostChanged();
+  }
+
+  #routesOn(links: ReadonlySet<string>): readonly GatewayRoute[] {
+    return this.#routes.filter((route) => links.has(route.interface));
   }
 
   #isStopped(): boolean {

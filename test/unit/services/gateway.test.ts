@@ -160,6 +160,52 @@ test('a failure is reported and retried only while a pool has a gateway', async 
   assert.deepEqual(await outcome(), [[], 0]);
 });
 
+test('a link that comes back gets its routes at once, also during a check', async () => {
+  const members = [{ id: 'n1', address: '10.0.0.1:7443', joinsAs: 'voter', macs: [] }];
+  const state = {
+    ...stateOf([pool({ gateway: ['10.0.50.1'] })]),
+    members,
+  } as unknown as ClusterState;
+  let current = links;
+  let writes = 0;
+  const gateways = new Gateways({
+    clock: { now: () => 0, after: () => ({ cancel: () => undefined }) },
+    kernel: {
+      apply: async () => {
+        writes += 1;
+        return [];
+      },
+      answers: () => true,
+      close: () => undefined,
+    },
+    log: silentLogger,
+    selfId: 'n1',
+    state: () => state,
+    places: () => new PoolInterfaces(state, current, { interface: null, interfaces: {} }),
+    ipOf: (host: string) => host,
+  } as unknown as GatewaysDeps);
+  const writesAfter = (changed: Link[]): number => {
+    current = changed;
+    gateways.hostChanged();
+    return writes;
+  };
+  const down = links.map((it) => ({ ...it, up: it.name !== 'dmz' }));
+  gateways.start();
+  await setImmediate();
+  assert.equal(writesAfter([...links, link(4, 'veth1', [])]), 1, "a pod's link");
+  assert.equal(writesAfter(down), 2);
+  await setImmediate();
+  assert.equal(writesAfter(links), 3);
+  await setImmediate();
+
+  assert.equal(writesAfter(down), 4);
+  assert.equal(writesAfter(links), 4, 'the check is still running');
+  await setImmediate();
+  assert.equal(writes, 5);
+  gateways.stop();
+  assert.equal(writesAfter(down), 5);
+});
+
 test('a gateway that is not a list gets one error', () => {
   const { spec } = stateOf([pool({ gateway: ['10.0.50.1/24'] })]);
   const text = JSON.stringify(specToDocument({ clusterName: 'c', revision: 1, spec }));
