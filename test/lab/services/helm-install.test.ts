@@ -17,7 +17,7 @@ import type {
 import { root } from '../../../packaging/bundle.ts';
 import { defined } from '../../../src/base/assert.ts';
 import { binary, type Helm, helmVersions } from '../../kubernetes/binaries.ts';
-import { patienceMs } from '../harness/clock.ts';
+import { patienceMs, untilEqual } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { KubeApi } from '../harness/kube-api.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
@@ -78,7 +78,8 @@ afterEach(async () => {
   await shell(`kubectl -n holdfast-system delete --all --force --wait=false \
       daemonsets,controllerrevisions,pods,secrets,configmaps,serviceaccounts,roles,rolebindings
     kubectl delete clusterroles,clusterrolebindings -l app.kubernetes.io/name=holdfast
-    kubectl delete crd --all`);
+    kubectl delete crd --all --wait=false`);
+  await untilEqual('the CRDs', async () => (await crds()).map(({ status }) => status), []);
   await api.call('DELETE', namespace);
   await api.call('PUT', `${namespace}/finalize`, { metadata: { name: 'holdfast-system' } });
 });
@@ -141,10 +142,13 @@ function daemonSet(role: string): Promise<V1DaemonSet> {
   return api.call('GET', `/apis/apps/v1/namespaces/holdfast-system/daemonsets/holdfast-${role}`);
 }
 
-async function schemas(): Promise<unknown> {
+async function crds(): Promise<V1CustomResourceDefinitionList['items']> {
   const path = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions';
-  const { items } = await api.call<V1CustomResourceDefinitionList>('GET', path);
-  return items.map(({ spec }) => spec.versions);
+  return (await api.call<V1CustomResourceDefinitionList>('GET', path)).items;
+}
+
+async function schemas(): Promise<unknown> {
+  return (await crds()).map(({ spec }) => spec.versions);
 }
 
 async function assertHasPool(): Promise<void> {
