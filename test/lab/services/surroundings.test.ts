@@ -30,9 +30,11 @@ before(async () => {
   released = await buildRelease(latestRelease);
   lab = await createLab({ hosts: 4, ipv6: true });
   [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
-  n3.program = released;
+  // A cluster that this version has created can have a format that the release does not know.
+  for (const host of [n1, n3]) host.program = released;
   await shell(n1, `ip route replace default via ${lab.client.address}`);
   cluster = await ProxiedCluster.form({ ...lab, vips: [] });
+  await restartWith(n1, launcher);
   await cluster.addNodes();
   await cluster.expose('web', [2], { spec: local, annotations: { 'holdfast/addresses': web } });
   await cluster.served(['web']);
@@ -45,6 +47,12 @@ async function setPods(nodes: Readonly<Record<number, string>>): Promise<void> {
     return { addresses: [`10.244.${at}.2`], nodeName };
   });
   await cluster.api.call('PATCH', `${slices}/web-4`, { endpoints });
+}
+
+async function restartWith(host: Host, program: string): Promise<void> {
+  await host.stopAgent();
+  host.program = program;
+  await host.startAgent();
 }
 
 async function restartProxy(host: Host, flags: readonly string[]): Promise<void> {
@@ -92,9 +100,7 @@ test("kube-proxy's pod range includes the LAN", async (t) => {
 
   // An older leader passes the finding on.
   for (const program of [released, launcher]) {
-    await n1.stopAgent();
-    n1.program = program;
-    await n1.startAgent();
+    await restartWith(n1, program);
     await untilFinding(cluster.members, 'degraded', code, overlap);
   }
 
