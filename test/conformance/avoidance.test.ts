@@ -89,8 +89,7 @@ test('the rules expire, are renewed, return after a flush, and are cleaned up', 
     await kernel.apply(rules, patienceMs);
     assert.equal(await pods(), 2);
   }
-  run('nft add table netdev holdfast_avoid');
-  assert.equal(removeAvoidance().length, 2);
+  assert.equal(removeAvoidance().length, 1);
   assert.doesNotMatch(run('nft list tables'), /holdfast/);
 });
 
