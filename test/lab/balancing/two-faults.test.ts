@@ -7,6 +7,7 @@ import assert from 'node:assert/strict';
 import { apiServerPort } from '../harness/api-server.ts';
 import { monotonicMs, until } from '../harness/clock.ts';
 import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
+import { tally } from '../harness/gaps.ts';
 import type { Host } from '../harness/host.ts';
 import { inNamespace } from '../harness/namespace.ts';
 import { addPod } from '../harness/pods.ts';
@@ -18,7 +19,7 @@ import { Traffic } from '../harness/traffic.ts';
 
 const PORTS = { relay: apiServerPort, nftables: 7001, proxy: 7002 } as const;
 const EVERY_MS = 50;
-/** The 10 s, counted in one client's attempts, so that a stall of the machine does not count. */
+/** The 10 s, counted in one client's attempts. */
 const ATTEMPTS_ALLOWED = 10_000 / EVERY_MS;
 /** How many connections in a row must work. */
 const IN_A_ROW = 30;
@@ -96,7 +97,11 @@ async function failureOf(
         return broken.includes(each.server) ? `reached ${each.server}` : null;
       });
     const lastFailed = outcomes.findLastIndex((outcome) => outcome !== null);
-    if (lastFailed >= ATTEMPTS_ALLOWED) return { failure: `${name}: ${outcomes[lastFailed]}` };
+    if (lastFailed >= ATTEMPTS_ALLOWED) {
+      // If a third of these fail, a broken server gets its share. If all fail, the path is down.
+      const last = tally(outcomes.slice(-IN_A_ROW).map((outcome) => outcome ?? 'served'));
+      return { failure: `${name}: ${JSON.stringify(Object.fromEntries(last))}` };
+    }
     return outcomes.length - lastFailed > IN_A_ROW ? { failure: null } : undefined;
   };
   return (await until(judge, { everyMs: 300, what: `the connections of ${name}` })).failure;
