@@ -229,6 +229,27 @@ test('a pod connects out from its VIP through the gateway, and to pods as before
   await caller.stop();
 });
 
+test("a pod's UDP flow gets its VIP back after the pool's link was down", async (t) => {
+  const [n2, vips] = [lab.host('n2'), vipsAt(203)];
+  const argv = [process.execPath, callerProgram, ...partner.callerArguments('steady')];
+  const caller = lab.client.spawn(inNamespace(podOf(n2).namespace, argv), { log: 'steady' });
+  t.after(() => caller.stop());
+  await partner.untilFrom('steady', vips, ['udp']);
+  // Linux deletes the routes through the gateway, and the flow takes the node's default route.
+  await shell(n2, 'ip link set eth1 down');
+  await partner.untilFrom('steady', [n2.address, n2.address6], ['udp']);
+  // The agent also restores its routes in a periodic check, which could come before the VIP by
+  // chance. So the link returns right after such a check, which shows by restoring a deleted rule.
+  await shell(
+    n2,
+    `ip rule del pref 4800
+    timeout ${patienceMs / 1_000} sh -c 'until ip rule | grep -q ^4800:; do sleep 0.01; done'
+    ip link set eth1 up`,
+  );
+  // The router accepts a VIP as a source only from the pool's link.
+  await partner.untilFrom('steady', vips, ['udp']);
+});
+
 test('after the pod has moved, its connections outlast a restart of the agent', async (t) => {
   t.after(() => scene.base.remove('out'));
   const [n3, vips, addresses] = [lab.host('n3'), vipsAt(203), ['10.244.3.2', 'fd44:3::2']];
