@@ -93,7 +93,7 @@ export class Gateways {
     if (sameData(this.#routesOn(this.#plan()), this.#usable)) return;
     this.#timer.cancel();
     this.#timer = null;
-    void this.#check();
+    void this.#check(true);
   }
 
   /**
@@ -161,7 +161,8 @@ export class Gateways {
     ];
   }
 
-  async #check(): Promise<void> {
+  /** @param isEarly whether a change of the host has brought this check forward */
+  async #check(isEarly = false): Promise<void> {
     const { kernel, log, state } = this.#deps;
     this.#phase = 'applying';
     this.#hasMissedChange = false;
@@ -175,6 +176,10 @@ export class Gateways {
       this.#resolve(links);
     } catch (error) {
       if (this.#isStopped()) return;
+      // A network manager may enable IPv6 on a link only just after the link is up. Until then,
+      // Linux refuses IPv6 routes. A failure would delay those routes by RETRY_MS, so it counts
+      // only if the next check fails too.
+      if (isEarly) return this.#wait(CHECK_MS);
       failure = describeError(error);
       [this.#facts, this.#liveness] = [[], new Map()];
     }
@@ -186,9 +191,14 @@ export class Gateways {
     // Report a failure only if some pool has a gateway. Without one, no rules are needed, so it
     // does not matter if this host lacks support for nftables or routing rules.
     this.#failure = count > 0 ? failure : null;
+    if (this.#failure !== null) this.#wait(RETRY_MS);
+    else this.#wait(count + this.#routes.length > 0 ? CHECK_MS : null);
+  }
+
+  /** Ends a check. Without a delay, only a change of the state starts the next one. */
+  #wait(delayMs: Millis | null): void {
     this.#phase = 'waiting';
-    if (this.#failure !== null) this.#checkAfter(RETRY_MS);
-    else if (count + this.#routes.length > 0) this.#checkAfter(CHECK_MS);
+    if (delayMs !== null) this.#checkAfter(delayMs);
     if (this.#hasMissedChange) this.hostChanged();
   }
 

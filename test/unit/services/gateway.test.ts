@@ -21,6 +21,7 @@ import { gatewayRoutes } from '../../../src/services/gateway/plan.ts';
 import { returnPathProblems } from '../../../src/services/gateway/return-path.ts';
 import { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
 import type { Link } from '../../../src/vip/ports.ts';
+import { FakeClock } from '../../conformance/fakes.ts';
 
 const link = (index: number, name: string, cidrs: readonly string[]): Link => ({
   index,
@@ -204,6 +205,46 @@ test('a link that comes back gets its routes at once, also during a check', asyn
   assert.equal(writes, 5);
   gateways.stop();
   assert.equal(writesAfter(down), 5);
+});
+
+test('a link that is up before it accepts routes gets them in the next check', async () => {
+  const members = [{ id: 'n1', address: '10.0.0.1:7443', joinsAs: 'voter', macs: [] }];
+  const state = {
+    ...stateOf([pool({ gateway: ['fd50::1'] })]),
+    members,
+  } as unknown as ClusterState;
+  const clock = new FakeClock();
+  let current = links.map((it) => ({ ...it, up: it.name !== 'dmz' }));
+  let [writes, isRefused] = [0, false];
+  const gateways = new Gateways({
+    clock,
+    kernel: {
+      apply: async () => {
+        writes += 1;
+        if (isRefused) throw new Error('Permission denied');
+        return [];
+      },
+      answers: () => true,
+    },
+    log: silentLogger,
+    selfId: 'n1',
+    state: () => state,
+    places: () => new PoolInterfaces(state, current, { interface: null, interfaces: {} }),
+    ipOf: (host: string) => host,
+  } as unknown as GatewaysDeps);
+  const outcomeAfter = async (delayMs: number): Promise<unknown> => {
+    clock.advance(delayMs);
+    await setImmediate();
+    return [writes, gateways.alarms().map(({ code }) => code)];
+  };
+  gateways.start();
+  assert.deepEqual(await outcomeAfter(0), [1, []]);
+  [current, isRefused] = [links, true];
+  gateways.hostChanged();
+  assert.deepEqual(await outcomeAfter(0), [2, []]);
+  // A failure that lasts is reported, and is then retried less often.
+  assert.deepEqual(await outcomeAfter(500), [3, ['service-gateway-failing']]);
+  assert.deepEqual(await outcomeAfter(500), [3, ['service-gateway-failing']]);
 });
 
 test('a gateway that is not a list gets one error', () => {
