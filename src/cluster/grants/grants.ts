@@ -204,9 +204,13 @@ export class Grants {
     let isSlow = false;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
       before = left;
-      const beganAt = clock.now();
-      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - beganAt);
+      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - clock.now());
       const stepMs = Math.max(LEAVE_STEP_MS, slowStepMs);
+      // With many VIPs, this agent can itself take long to apply a move that has arrived in time.
+      // A timer cannot fire during that work, so it does not make the step count as slow.
+      const slowTimer = clock.after(LEAVE_STEP_MS, () => {
+        isSlow = true;
+      });
       await new Promise<void>((resolve) => {
         const timer = clock.after(stepMs, resolve);
         this.#onChange = () => {
@@ -215,7 +219,7 @@ export class Grants {
           resolve();
         };
       });
-      isSlow ||= clock.now() - beganAt > LEAVE_STEP_MS;
+      slowTimer.cancel();
       if (isSlow && clock.now() >= slowUntil) return;
     }
   }

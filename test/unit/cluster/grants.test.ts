@@ -315,8 +315,15 @@ for (const [promiseMs, waitMs] of [
   });
 }
 
-/** How long a stopping agent waits for 200 VIPs, of which five move in each step. */
-async function waitedMs(stepMs: (step: number) => number): Promise<number> {
+/**
+ * How long a stopping agent waits for 200 VIPs, of which five move in each step.
+ *
+ * @param busyMs how long the agent itself then takes to apply the step
+ */
+async function waitedMs(
+  stepMs: (step: number) => number,
+  busyMs: (step: number) => number = () => 0,
+): Promise<number> {
   const spec = { ...emptyState.spec, pools: [pool] };
   const stateWith = (count: number): ClusterState => {
     const own = { owner: 'a', revoked: false, index: 1 };
@@ -342,6 +349,7 @@ async function waitedMs(stepMs: (step: number) => number): Promise<number> {
   const start = clock.now();
   for (let step = 1; !(await Promise.race([leaving, setImmediate(false)])); step++) {
     clock.advance(stepMs(step));
+    clock.pause(busyMs(step));
     state = stateWith(200 - 5 * step);
     grants.update();
   }
@@ -355,4 +363,9 @@ test('slow moves of many VIPs do not keep a stopping agent until systemd kills i
 
 test('a stopping agent waits for all of its VIPs while each step is quick', async () => {
   assert.equal(await waitedMs(() => 200), 8_000);
+});
+
+test("a stopping agent's own work does not make a step count as slow", async () => {
+  const busyMs = (step: number): number => (step === 3 ? 150 : 0);
+  assert.equal(await waitedMs(() => 200, busyMs), 8_150);
 });
