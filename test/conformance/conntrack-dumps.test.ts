@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { writeFileSync } from 'node:fs';
+import { release } from 'node:os';
 import { after, type TestContext, test } from 'node:test';
 import { type Connection, Conntrack, endMatchingSync } from '../../src/linux/netlink/conntrack.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
@@ -81,7 +82,9 @@ test('the kernel does not list one-way flows that have their DNAT for a sweep', 
     });
   };
   t.mock.method(NetlinkSocket.prototype, 'dumpInTurns', counting);
-  assert.deepEqual([await sweep(vip), listed], [1, 1]);
+  // The kernel can filter by status only since Linux 5.15. Before that, it lists every entry.
+  const expected = release().startsWith('5.10.') ? 501 : 1;
+  assert.deepEqual([await sweep(vip), listed], [1, expected]);
   assert.equal(await entriesOf(vip), 500);
 });
 
