@@ -25,6 +25,7 @@ const scene = createScene();
 const clock = systemClock();
 const entry = fileURLToPath(new URL('../../src/lb/helper/helper-main.ts', import.meta.url));
 const helpers: Child[] = [];
+const moveBegins = Promise.withResolvers<void>();
 const forwarder = new OffloadedForwarder({
   clock,
   table: 'ipvs',
@@ -33,6 +34,7 @@ const forwarder = new OffloadedForwarder({
     spawn() {
       const helper = processHost(entry).spawn();
       helpers.push(helper);
+      moveBegins.resolve();
       return helper;
     },
   },
@@ -75,7 +77,7 @@ test('the helper keeps, counts and ends connections from before the move', async
 
   const [, counts, fault] = await Promise.all([
     forwarder.set(large(api)),
-    Promise.resolve().then(() => forwarder.counts()),
+    moveBegins.promise.then(() => forwarder.counts()),
     probe(),
   ]);
   assert.equal(fault, null);

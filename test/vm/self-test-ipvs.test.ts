@@ -5,9 +5,10 @@
 import assert from 'node:assert/strict';
 import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
+import { silentLogger } from '../../src/base/log.ts';
 import { prng } from '../../src/base/prng.ts';
 import type { SelfTest } from '../../src/lb/ports.ts';
-import { disableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
+import { disableForwarding, enableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { querySocket, rulesetNumber } from '../../src/linux/nftables/nft.ts';
@@ -66,7 +67,10 @@ for (const net of nets) {
       selfTest.run({ address: scene.address(net, 'b1'), port: PORT }, { kind: 'ipvs', port: PORT });
     const ask = async (): Promise<string> => (await scene.ask('client', net)).split(' ')[0] ?? '';
 
-    before(() => forwarder.set([scene.plan(net, [scene.backend(net, 'b2')])]));
+    before(async () => {
+      await enableForwarding([net.vip], silentLogger);
+      await forwarder.set([scene.plan(net, [scene.backend(net, 'b2')])]);
+    });
 
     test('succeeds if nothing blocks it', async () => {
       assert.equal(await attempt(), null);
