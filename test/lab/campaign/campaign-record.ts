@@ -71,11 +71,10 @@ holders" and downtime, like the control-plane VIP. Those of the \`keep\` pool do
 pool allows two holders during a partition. After each run, all twelve must have exactly one holder.
 
 Do not read the downtimes as failover times; the
-[benchmarks](../reference/benchmarks.md#failover) measure those on an idle machine. Here, several
-clusters run at once and saturate the CPUs, because the guarantee must hold under such load too.
-That makes downtime longer, and a run can time out. \`timing: auto\` also responds to the load with
-[longer leases](../design/lease.md#starved-hosts), so the fence closes later. In the fault that
-kills all nodes, each node is killed again as soon as it has started, so that downtime spans three
+[benchmarks](../reference/benchmarks.md#failover) measure those on an idle machine. Here, the CPUs
+are saturated, because the guarantee must hold under load too. \`timing: auto\` responds with
+[longer leases](../design/lease.md#starved-hosts) and grants, so the fence closes later, and a
+Service VIP can be down for 7 s or more. In the fault that kills all nodes, downtime spans three
 rounds of starting agents.
 
 The wall-clock jumps affect only the agents, through a preloaded library. The
