@@ -10,6 +10,7 @@ import { kubernetesVersion } from '../kubernetes/binaries.ts';
 import { archiveImage, imageRepository } from '../kubernetes/image.ts';
 import { cniConfigFile, type KubernetesNode } from '../kubernetes/node.ts';
 import type { ClusterNetwork, PlainCluster } from '../kubernetes/plain-cluster.ts';
+import { firewallShapes } from '../lab/harness/cni-rules.ts';
 import { type CiliumDirectory, programs, scripts } from './directory.ts';
 
 /** Apart from the subnets that the nodes route for the lab's own pod network. */
@@ -170,6 +171,11 @@ async function prepareNode(node: KubernetesNode, copy: string, archive: string):
     `ctr -n k8s.io images import ${archive}`,
   ];
   await node.system.sh(steps.join(' && '));
+  // The lab's nodes have firewall rules like those of other CNIs. Cilium puts a pod's random
+  // identity into the packet mark, where one identity in four matches a REJECT rule of Calico's.
+  for (const rule of firewallShapes['Calico in eBPF mode']) {
+    await node.runAtEachBoot(`iptables ${rule.replace('-A', '-D')}`);
+  }
 }
 
 function fitToLab(pod: V1PodSpec, copy: string): void {

@@ -52,9 +52,13 @@ export class Scene implements AsyncDisposable {
   /** Boots the cluster, still without Holdfast. */
   static async start(directory: CiliumDirectory, values: readonly string[]): Promise<Scene> {
     const cluster = await PlainCluster.start(4, undefined, new Cilium(directory, values));
+    await using onFailure = new AsyncDisposableStack();
+    onFailure.use(cluster);
     await cluster.join(...workers);
     await cluster.runWebDaemonSet('web');
-    return new Scene(await HelmRelease.prepare(cluster), directory, values);
+    const scene = new Scene(await HelmRelease.prepare(cluster), directory, values);
+    onFailure.move();
+    return scene;
   }
 
   /** Changes Cilium's values and the installation where they differ, and adds the Services. */

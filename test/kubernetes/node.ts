@@ -72,6 +72,7 @@ export class KubernetesNode {
   readonly host: Host;
   readonly system: Booted;
   readonly #lab: Lab;
+  readonly #bootCommands: string[] = [];
 
   private constructor(lab: Lab, host: Host, system: Booted) {
     this.#lab = lab;
@@ -213,6 +214,12 @@ export class KubernetesNode {
     ]);
   }
 
+  /** Runs a shell command now, and again after each later boot. */
+  async runAtEachBoot(command: string): Promise<void> {
+    this.#bootCommands.push(command);
+    await this.#script([command]);
+  }
+
   /** What pods and the kubelet need after each boot. */
   async #prepareBoot(): Promise<void> {
     await this.#script([
@@ -224,6 +231,7 @@ export class KubernetesNode {
       ),
       // A second null device. With a symlink, ProtectKernelLogs= would hide /dev/null from units.
       'mknod /dev/kmsg c 1 3',
+      ...this.#bootCommands,
     ]);
   }
 
