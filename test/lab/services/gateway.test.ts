@@ -237,7 +237,7 @@ test("a pod's UDP flow gets its VIP back after the pool's link was down", async 
   await partner.untilFrom('steady', vips, ['udp']);
   // Linux deletes the routes through the gateway, and the flow takes the node's default route.
   await shell(n2, 'ip link set eth1 down');
-  await partner.untilFrom('steady', [n2.address, n2.address6], ['udp']);
+  await partner.untilFrom('steady', [n2.address, n2.address6 ?? assert.fail()], ['udp']);
   // The agent also restores its routes in a periodic check, which could come before the VIP by
   // chance. So the link returns right after such a check, which shows by restoring a deleted rule.
   await shell(
