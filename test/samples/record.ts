@@ -132,6 +132,11 @@ async function useKubernetes(lab: Lab, format: number): Promise<Record<string, s
   });
   await api.call('DELETE', `${shop}/gone`);
   await api.call('PATCH', '/api/v1/nodes/n3', { spec: { unschedulable: true } });
+  if (format >= 13) {
+    // The Service `custom` retains its address, although the pool no longer has it.
+    const spec = { addresses: ['10.77.0.204/30'] };
+    await api.call('PATCH', '/apis/holdfast.io/v1/addresspools/custom', { spec });
+  }
   return await until(
     async () => {
       const remaining = await addresses();
@@ -159,7 +164,7 @@ async function record(release: Release): Promise<void> {
   const { token, caHash } = await formCluster(lab, format);
   await applySpec(n1, sampleSpec(format, lab.directory));
   const addresses = format >= 7 ? await useKubernetes(lab, format) : {};
-  await eventually(n1, 'member drain n3');
+  await eventually(n1, `member drain n3${format >= 13 ? ' --force' : ''}`);
   await sleep(OBSERVE_MS);
 
   const printed = {

@@ -26,6 +26,7 @@ export const releases = [
   { commit: 'dbfc1053', version: '0.11.0', format: 12 },
   { commit: '6ae644d8', version: '0.12.0', format: 12 },
   { commit: '7b7242b8', version: '0.13.0', format: 12 },
+  { commit: 'ec8f4704', version: '0.14.0', format: 13 },
 ] as const satisfies readonly Release[];
 
 /** The release from which a running cluster upgrades. */
