@@ -21,6 +21,7 @@ let privateHost: Pod;
 
 const scenario = scenarios({
   ipv6: true,
+  forwards: false,
   form: async (lab) => {
     const host = lab.host('n1');
     privateHost = await addPod(lab, host, 1);

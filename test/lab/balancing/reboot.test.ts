@@ -67,7 +67,7 @@ for (const { role, forwards, first } of [
   { role: 'follower', forwards: 1, first: 'API server' },
 ]) {
   test(`a ${role} boots with ip_forward=${forwards}, and starts its ${first} first`, async (t) => {
-    const scene = await Scene.create({ prepare: relaying });
+    const scene = await Scene.create({ prepare: relaying, forwards: forwards === 1 });
     t.after(() => scene.close());
     const { lab } = scene;
     const holder = await scene.holder();
@@ -98,7 +98,6 @@ for (const { role, forwards, first } of [
       );
     };
 
-    await shell(host, `sysctl -qw net.ipv4.ip_forward=${forwards}`);
     // A known issue: Linux drops a serving host's replies while its first agent adds this qdisc.
     if (first === 'API server') await shell(host, 'tc qdisc add dev eth0 clsact');
     await lasting(OFF_MS);

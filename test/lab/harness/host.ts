@@ -32,6 +32,8 @@ export interface HostOptions {
   readonly ipv6: boolean;
   /** The host is in a subnet of its own. */
   readonly routed?: boolean;
+  /** IP forwarding is on from the start. */
+  readonly forwards?: boolean;
   /** Put before the command that starts the agent. */
   readonly agentWrapper?: readonly string[];
   /** The agent sees a wall clock of its own: {@link Host.setWallClock}. */
@@ -66,12 +68,14 @@ export class Host {
   /** Put before the command that starts the agent. */
   agentWrapper: readonly string[];
   readonly #clockFile: string;
+  readonly #forwards: boolean;
   readonly #children = new Set<Child>();
   #agent: Child | null = null;
 
   constructor(footprint: Footprint, name: string, number: number, options: HostOptions) {
     const { ipv6, routed = false, agentWrapper = [], ownClock = false } = options;
     this.name = name;
+    this.#forwards = options.forwards ?? false;
     this.namespace = `${footprint.prefix}${name}`;
     this.mac = `02:00:00:4d:00:0${number}`;
     this.address = routed ? `10.78.${number}.2` : `10.77.0.${10 + number}`;
@@ -111,8 +115,9 @@ export class Host {
     this.#dataDir = `${this.#disk.path}/data`;
   }
 
-  /** Brings the interfaces up. */
+  /** Brings the interfaces up, as a boot does. */
   async configure(): Promise<void> {
+    if (this.#forwards) await this.setForwarding(1);
     const lines = [
       'link set lo up',
       `addr add ${this.address}/24 dev eth0`,
@@ -121,6 +126,14 @@ export class Host {
     ];
     const input = `${lines.join('\n')}\n`;
     await must(['ip', '-n', this.namespace, '-batch', '-'], { input });
+  }
+
+  /** Turns IP forwarding on or off, as a CNI or an administrator does. */
+  async setForwarding(value: 0 | 1): Promise<void> {
+    const names = ['net.ipv4.ip_forward'];
+    if (this.address6 !== null) names.push('net.ipv6.conf.all.forwarding');
+    const settings = names.map((name) => `${name}=${value}`);
+    await must(inNamespace(this.namespace, ['sysctl', '-qw', ...settings]));
   }
 
   /** Runs a short command on the host. */

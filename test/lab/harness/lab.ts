@@ -33,6 +33,8 @@ export interface LabOptions {
    * faults between pairs of hosts do not work there; `cut` and `unplug` do.
    */
   readonly routed?: boolean;
+  /** False: the hosts do not forward IP packets. By default they do, as Kubernetes nodes do. */
+  readonly forwards?: boolean;
   /** Gives each host's data directory a disk of its own. */
   readonly disks?: DiskKind;
   /** The launcher of the Holdfast that the hosts run at first (default: the built one). */
@@ -89,7 +91,7 @@ export function secondPort(host: string): string {
 
 export async function createLab(options: LabOptions = {}): Promise<Lab> {
   const { hosts = 3, ipv6 = false, disks, bpf = true, ownClocks = false } = options;
-  const { routed = false } = options;
+  const { routed = false, forwards = true } = options;
   const agentWrapper = bpf ? [] : [process.execPath, withoutBpf];
   requireRoot();
   sweepDeadLabs();
@@ -103,7 +105,10 @@ export async function createLab(options: LabOptions = {}): Promise<Lab> {
     mkdirSync(footprint.directory, { recursive: true, mode: 0o755 });
     const names = [...Array.from({ length: hosts }, (_, i) => `n${i + 1}`), 'client'];
     const hostOptions = { ipv6, routed, agentWrapper, ownClock: ownClocks };
-    const stations = names.map((name, i) => new Host(footprint, name, i + 1, hostOptions));
+    const stations = names.map(
+      (name, i) =>
+        new Host(footprint, name, i + 1, { ...hostOptions, forwards: forwards && i < hosts }),
+    );
     const switchNamespace = `${footprint.prefix}switch`;
     await wire(switchNamespace, stations, ipv6);
     if (routed) await splitIntoSubnets(switchNamespace, stations);

@@ -66,7 +66,7 @@ let init: InitResult;
 let untouched: Readonly<Record<string, string>>;
 
 before(async () => {
-  lab = await createLab({ hosts: 2 });
+  lab = await createLab({ hosts: 2, forwards: false });
   [one, two] = lab.hosts as [Host, Host];
   [booted] = await Promise.all([Booted.boot(one), ApiServer.startAll([two])]);
   for (const machine of [booted, two]) {
