@@ -23,6 +23,7 @@ import { RelayPlanner } from './kernel/relay-planner.ts';
 import type {
   AbsentHosts,
   BackendView,
+  Contact,
   DesiredFrontend,
   FrontendView,
   IdleLimit,
@@ -287,13 +288,9 @@ export class LbController {
     this.#goneHosts.follow(this.#state.reports.values(), hosts.dead);
   }
 
-  /**
-   * Records whether this host hears no other member. If it hears none, this host's own network may
-   * have failed, so a backend that does not respond is not necessarily at fault.
-   */
-  setCutOff(isCutOff: boolean): void {
-    this.#relay.isCutOff = isCutOff;
-    this.#pool.send({ kind: 'cut-off', isCutOff });
+  setContact(contact: Contact): void {
+    this.#relay.isCutOff = contact.isCutOff;
+    this.#pool.setContact(contact);
   }
 
   /** Call when the agent on the member at this address has stopped, or cannot be reached. */

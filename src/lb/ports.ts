@@ -268,6 +268,14 @@ export interface ForwardPlan {
   readonly allowedSources?: readonly string[];
 }
 
+/** What Raft's heartbeats say about a backend that does not respond. */
+export interface Contact {
+  /** This host hears no other member, so its own network may be at fault. */
+  readonly isCutOff: boolean;
+  /** The addresses of the members that it hears. A follower hears only the leader. */
+  readonly heard: readonly string[];
+}
+
 /** Unreachable hosts, by address. */
 export interface AbsentHosts {
   /**

@@ -81,18 +81,22 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
   // Other members are probed at the port on which this agent listens. It does not matter if theirs
   // differs, because a host that is up replies on any port, if only with a reset.
   const { port } = listenAt(config.listen, DEFAULT_GRPC_PORT);
+  const isLeader = (): boolean => c.node.view().role === 'leader';
+  const hasFrontends = (): boolean => c.node.view().state.spec.frontends.length > 0;
   return new UnreachableMembers({
     clock,
-    // Only a host that uses the `relay` data path needs to probe whether the other members are up.
-    heard: () => (c.relayed.vips.size === 0 ? null : membersHeard(c.node, c.addresses.ipOf)),
+    // A follower is not asked again when it gets its first frontend.
+    heard: () =>
+      isLeader() && !hasFrontends() ? new Map() : membersHeard(c.node, c.addresses.ipOf),
+    probes: () => c.relayed.vips.size > 0 && isLeader(),
     unacknowledgedMs: () => {
       const { promiseMs, heartbeatMs, idleIntervalMs = heartbeatMs } = c.node.timing().timing;
       return promiseMs - idleIntervalMs;
     },
-    isCutOff: () => c.node.view().state.spec.frontends.length > 0 && isCutOff(c.node),
+    isCutOff: () => hasFrontends() && isCutOff(c.node),
     answers: (address, withinMs) => kernelAnswers(clock, { address, port }, withinMs),
     onChange: (absent) => c.lb.setAbsent(absent),
-    onCutOff: (isNow) => c.lb.setCutOff(isNow),
+    onContact: (contact) => c.lb.setContact(contact),
   });
 }
 

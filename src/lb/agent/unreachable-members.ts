@@ -12,20 +12,24 @@ import type { ClusterNode } from '../../cluster/node/node.ts';
 import { isSpeaker } from '../../cluster/state/roles.ts';
 import { memberById } from '../../cluster/state/state.ts';
 import type { ClusterView } from '../../cluster/view.ts';
-import type { AbsentHosts } from '../ports.ts';
+import type { AbsentHosts, Contact } from '../ports.ts';
 
 export interface UnreachableMembersDeps {
   readonly clock: Clock;
-  /** Whether each other member is reachable, by IP address; null unless this host is leader. */
-  readonly heard: () => ReadonlyMap<string, boolean> | null;
+  /** Whether each member with which this host exchanges heartbeats is reachable, by IP address. */
+  readonly heard: () => ReadonlyMap<string, boolean>;
+  /** Whether this host probes the unreachable members. Only a leader that uses `relay` does. */
+  readonly probes: () => boolean;
   /** An unreachable member has left heartbeats unanswered for at least this long. */
   readonly unacknowledgedMs: () => Millis;
   readonly isCutOff: () => boolean;
   /** Whether a host's kernel responds. */
   readonly answers: (address: string, withinMs: Millis) => Promise<boolean>;
   readonly onChange: (absent: AbsentHosts) => void;
-  readonly onCutOff: (isCutOff: boolean) => void;
+  readonly onContact: (contact: Contact) => void;
 }
+
+type View = Pick<ClusterView, 'role' | 'quorum' | 'leader'>;
 
 interface Watch {
   readonly silence: Silence;
@@ -58,8 +62,8 @@ export class UnreachableMembers {
   #checkedAt: Millis = Number.NEGATIVE_INFINITY;
   #leaderSince: Millis | null = null;
   #cutOffSince: Millis | null = null;
-  #wasCutOff = false;
-  #view: Pick<ClusterView, 'role' | 'quorum'> | null = null;
+  #contact: Contact = { isCutOff: false, heard: [] };
+  #view: View | null = null;
   #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
   /** The unreachable members, by address. */
   readonly #watches = new Map<string, Watch>();
@@ -73,16 +77,18 @@ export class UnreachableMembers {
     if (this.#deps.clock.now() - this.#checkedAt >= CHECK_EVERY_MS) this.#check();
   }
 
-  viewChanged({ role, quorum }: Pick<ClusterView, 'role' | 'quorum'>): void {
-    if (this.#view?.role === role && this.#view.quorum === quorum) return;
-    this.#view = { role, quorum };
+  viewChanged({ role, quorum, leader }: View): void {
+    const before = this.#view;
+    if (before?.role === role && before.quorum === quorum && before.leader === leader) return;
+    this.#view = { role, quorum, leader };
     this.#check();
   }
 
   #check(): void {
-    const { clock, heard, isCutOff } = this.#deps;
+    const { clock, probes, isCutOff, onContact } = this.#deps;
     const now = clock.now();
-    const members = heard();
+    const peers = this.#deps.heard();
+    const members = probes() ? peers : null;
     this.#checkedAt = now;
     this.#leaderSince = members === null ? null : (this.#leaderSince ?? now);
     for (const address of this.#watches.keys()) {
@@ -97,6 +103,10 @@ export class UnreachableMembers {
       this.#watches.set(address, watch);
       void this.#probe(address, watch);
     }
+    const heard = [...peers.keys()].filter((address) => peers.get(address));
+    const contact = { isCutOff: this.#cutOffSince !== null, heard };
+    if (JSON.stringify(contact) !== JSON.stringify(this.#contact)) onContact(contact);
+    this.#contact = contact;
     this.#notify();
   }
 
@@ -127,9 +137,6 @@ export class UnreachableMembers {
       if (!isPresent) missed.add(address);
       if (silence.isGone()) dead.add(address);
     }
-    const isCutOff = this.#cutOffSince !== null;
-    if (isCutOff !== this.#wasCutOff) this.#deps.onCutOff(isCutOff);
-    this.#wasCutOff = isCutOff;
     if (sameMembers(missed, this.#absent.missed) && sameMembers(dead, this.#absent.dead)) return;
     this.#absent = { missed, dead };
     this.#deps.onChange(this.#absent);
@@ -140,11 +147,12 @@ export class UnreachableMembers {
 export function membersHeard(
   node: Pick<ClusterNode, 'view' | 'raftStatus'>,
   ipOf: (host: string) => string | null = (host) => host,
-): ReadonlyMap<string, boolean> | null {
-  const { role, state } = node.view();
-  if (role !== 'leader') return null;
+): ReadonlyMap<string, boolean> {
+  const { role, leader, quorum, state } = node.view();
+  const peers =
+    role === 'leader' ? node.raftStatus().peers : [{ id: leader ?? '', recentlyActive: quorum }];
   const heard = new Map<string, boolean>();
-  for (const { id, recentlyActive } of node.raftStatus().peers) {
+  for (const { id, recentlyActive } of peers) {
     const member = memberById(state, id);
     const ip = member === undefined || isSpeaker(member) ? null : ipOf(hostOf(member.address));
     if (ip !== null) heard.set(ip, recentlyActive);

@@ -40,7 +40,7 @@ import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
 import { ResetVeto } from '../health/reset-veto.ts';
-import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
+import type { Contact, DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
 import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
@@ -61,8 +61,7 @@ export interface FrontendDeps {
    * that arrive together, instead of once for each.
    */
   readonly isLarge?: () => boolean;
-  /** Whether this host has lost contact with the other members. */
-  readonly isCutOff?: () => boolean;
+  readonly contact?: () => Contact | undefined;
   readonly isOwnAddress?: (address: string) => boolean;
   /** A state, a reason or the port changed. */
   readonly onChange: () => void;
@@ -132,7 +131,7 @@ export class Frontend {
     this.#resetVeto = new ResetVeto(
       deps.clock,
       (backend) => this.#probeNow(backend),
-      deps.isCutOff,
+      () => deps.contact?.(),
     );
     this.#log = deps.log.child({ frontend: desired.name });
     this.#proxy = deps.createProxy({

@@ -10,7 +10,7 @@ import { hasManyBackends } from '../../base/thresholds.ts';
 import { isOwnAddress } from '../health/own-address.ts';
 import { createProber } from '../health/probe.ts';
 import { ProbeQueue } from '../health/probe-queue.ts';
-import type { DesiredFrontend } from '../ports.ts';
+import type { Contact, DesiredFrontend } from '../ports.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
 import { Frontend, type FrontendDeps } from './frontend.ts';
 import type { Assignment, EndIdle, Failed, FrontendReport, FrontendVerdicts } from './protocol.ts';
@@ -43,7 +43,7 @@ const NEXT_REPORT_MS: Millis = 10;
 
 export class Frontends {
   /** Whether this host has lost contact with the other members. */
-  isCutOff = false;
+  contact: Contact | undefined;
   readonly #deps: FrontendsDeps;
   readonly #frontends = new Map<string, Frontend>();
   /** Replaced or removed frontends that are still draining. */
@@ -168,7 +168,7 @@ export class Frontends {
       random,
       log,
       isLarge: () => this.#isLarge,
-      isCutOff: () => this.isCutOff,
+      contact: () => this.contact,
       isOwnAddress,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),

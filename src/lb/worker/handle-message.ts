@@ -29,8 +29,8 @@ export function handleMessage(
     case 'release':
       frontends.release(message.address);
       return;
-    case 'cut-off':
-      frontends.isCutOff = message.isCutOff;
+    case 'contact':
+      frontends.contact = message;
       return;
     case 'end-idle':
       void frontends.endIdle(message).then((connections) => {

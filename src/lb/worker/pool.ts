@@ -22,7 +22,7 @@ import { atOnce, PacedJob, type Work } from '../../base/slices.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
 import type { ChildHost } from '../../process/child.ts';
 import { Requests } from '../../process/requests.ts';
-import type { IdleLimit } from '../ports.ts';
+import type { Contact, IdleLimit } from '../ports.ts';
 import { mergedReport } from '../report.ts';
 import { Tally } from '../tally.ts';
 import { WorkerLink } from './link.ts';
@@ -86,6 +86,7 @@ export class WorkerPool {
   readonly #requests = new Requests<number>();
   #lastLoss: string | null = null;
   #isLarge = false;
+  #contact: Contact | null = null;
   readonly #unbriefed = new Set<Slot>();
   readonly #pacedReport: PacedJob;
   readonly #pacedBriefing: PacedJob;
@@ -123,6 +124,12 @@ export class WorkerPool {
    */
   send(message: Exclude<ToWorker, { kind: 'assign' }>): void {
     for (const { link } of this.#all()) link.send(message);
+  }
+
+  /** Tells the running workers, and each that starts later. */
+  setContact(contact: Contact): void {
+    this.#contact = contact;
+    this.send({ kind: 'contact', ...contact });
   }
 
   /** Runs exactly these assignments. */
@@ -230,6 +237,7 @@ export class WorkerPool {
 
   #started(slot: Slot): void {
     slot.alive = true;
+    if (this.#contact !== null) slot.link.send({ kind: 'contact', ...this.#contact });
     if (this.#leader === null) {
       this.#leader = slot;
       this.#deps.onStart();

@@ -6,7 +6,7 @@
 import { isRecord } from '../../base/json.ts';
 import type { ServerCertificate } from '../health/certificates.ts';
 import { type ConnectFailure, type Health, TIERS } from '../health/health.ts';
-import type { BackendView, DesiredFrontend, HttpOptions, IdleLimit } from '../ports.ts';
+import type { BackendView, Contact, DesiredFrontend, HttpOptions, IdleLimit } from '../ports.ts';
 import type { ProxyCounters } from '../tcp/messages.ts';
 
 /** A frontend that the worker is to run. */
@@ -31,8 +31,7 @@ export type ToWorker =
   | Failed
   /** Reset the clients of a VIP that has left this host. */
   | { readonly kind: 'release'; readonly address: string }
-  /** Whether this host has lost contact with the other members. */
-  | { readonly kind: 'cut-off'; readonly isCutOff: boolean }
+  | ({ readonly kind: 'contact' } & Contact)
   | ({ readonly kind: 'end-idle' } & EndIdle)
   /** Drain connections for this long, then exit. */
   | { readonly kind: 'drain'; readonly graceMs: number }
@@ -128,9 +127,11 @@ export function parseToWorker(message: unknown): ToWorker | { readonly invalid: 
     case 'release':
       if (typeof message.address !== 'string') return { invalid: 'release: address' };
       return { kind: 'release', address: message.address };
-    case 'cut-off':
-      if (typeof message.isCutOff !== 'boolean') return { invalid: 'cut-off: isCutOff' };
-      return { kind: 'cut-off', isCutOff: message.isCutOff };
+    case 'contact':
+      if (typeof message.isCutOff !== 'boolean') return { invalid: 'contact: isCutOff' };
+      if (!isArrayOf(message.heard, (it) => typeof it === 'string'))
+        return { invalid: 'contact: heard' };
+      return { kind: 'contact', isCutOff: message.isCutOff, heard: message.heard };
     case 'end-idle':
       return isEndIdle(message) ? message : { invalid: 'end-idle: requestId, whose, limit' };
     case 'drain':

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
 import { relaying } from '../harness/agent-view.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { lasting, until } from '../harness/clock.ts';
@@ -52,13 +53,19 @@ exec ${(await shell(host, 'command -v nft')).trim()} "$@"
   },
 });
 
-/** Closes all firewalls until every backend is down and `meanwhile` has ended. */
-async function reload(scene: Scene, meanwhile: () => Promise<void>): Promise<void> {
-  const { hosts } = scene.lab;
+/** Closes these hosts' firewalls until their backends are down and `meanwhile` has ended. */
+async function reload(
+  scene: Scene,
+  meanwhile: () => Promise<void>,
+  hosts: readonly Host[] = scene.lab.hosts,
+): Promise<void> {
   const table = 'table inet reloading';
   await Promise.all(hosts.map((host) => shell(host, `nft '${table} { ${chains.join(' ')} }'`)));
   try {
-    await waitForStates(scene, { n1: 'down', n2: 'down', n3: 'down' });
+    const states = Object.fromEntries(hosts.map(({ name }) => [name, 'down' as const]));
+    // A host that reloads finds all backends down, so ask the others if there are any.
+    const others = scene.lab.hosts.filter((host) => !hosts.includes(host));
+    await waitForStates(scene, states, others.length > 0 ? others : hosts);
     await meanwhile();
   } finally {
     await Promise.all(hosts.map((host) => shell(host, `nft delete ${table}`)));
@@ -73,8 +80,10 @@ async function untilRefusing(host: Host, isWanted: boolean): Promise<void> {
   });
 }
 
-scenario('a slow reload on all hosts ends no connection, and keeps relay', async (scene) => {
+scenario('a slow reload on all hosts or one ends no connection, and keeps relay', async (scene) => {
   const { hosts, client, vip } = scene.lab;
+  const holder = scene.lab.host('n1');
+  await moveTo(holder);
   await changeSpec(scene, (spec) => {
     const [first] = spec.frontends as object[];
     spec.frontends = frontends.map((each) => ({ ...first, ...each }));
@@ -102,6 +111,11 @@ scenario('a slow reload on all hosts ends no connection, and keeps relay', async
   for (const [at, { agentLog }] of hosts.entries()) {
     assert.doesNotMatch(agentLog.slice(logged[at]), /lb\.kernel-not-trusted/);
   }
+
+  // The other backends answer, and the reload outlasts the grace of a silent host.
+  const follower = hosts.filter((host) => host !== holder).slice(0, 1);
+  await reload(scene, () => lasting(2 * SILENCE_GRACE_MS), follower);
+  await assertAnswered();
 });
 
 scenario(

@@ -107,14 +107,14 @@ export async function statesOn(hosts: readonly Host[]): Promise<States> {
  * Waits until every member says that the `wanted` backends (by host) are in these states, and all
  * others up, on every path.
  */
-export async function waitForStates(scene: Scene, wanted: States) {
+export async function waitForStates(scene: Scene, wanted: States, hosts?: readonly Host[]) {
   let odd: readonly string[] = ['nothing was looked at'];
   const states = new Map(
     Object.entries(wanted).map(([host, state]) => [backendName(scene, host), state]),
   );
   await until(
     async () => {
-      const seen = Object.entries(await statesOn(scene.cluster.running()));
+      const seen = Object.entries(await statesOn(hosts ?? scene.cluster.running()));
       odd = seen
         .filter(([key, state]) => state !== (states.get(key.split(' ')[2] ?? '') ?? 'up'))
         .map((each) => each.join(' is '));

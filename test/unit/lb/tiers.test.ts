@@ -35,6 +35,7 @@ class Fixture {
   readonly reset = new Set<string>();
   fewestServing = 3;
   isCutOff = false;
+  heard: readonly string[] = [];
   /** The address of this host. That of backend `a` is {@link FIRST}. */
   ownAddress = '';
   #modes: readonly Mode[] = [];
@@ -56,7 +57,7 @@ class Fixture {
         async ({ port }, _, way) =>
           this.#probe(port, way === 'any connection'),
       onChange: () => queueMicrotask(() => this.#record()),
-      isCutOff: () => this.isCutOff,
+      contact: () => ({ isCutOff: this.isCutOff, heard: this.heard }),
       isOwnAddress: (address) => address === this.ownAddress,
       onCount: nothing,
       onFailure: nothing,
@@ -234,6 +235,33 @@ for (const other of ['ok', 'refused'] as const) {
     assert.deepEqual([...fixture.reset].sort(), ['a', 'b']);
   });
 }
+
+test('heartbeats hold back the reset of a backend behind a closed firewall, for 30 s', async () => {
+  const fixture = new Fixture();
+  fixture.heard = [FIRST];
+  await fixture.run(29_000, 'silent', 'silent');
+  assert.deepEqual([[...fixture.evicted].sort(), [...fixture.reset]], [['a', 'b'], ['b']]);
+  await fixture.run(4_000, 'silent', 'silent');
+  assert.deepEqual([...fixture.reset], ['b', 'a']);
+});
+
+test('a backend whose heartbeats have ended is reset at the next probe', async () => {
+  const fixture = new Fixture();
+  fixture.heard = [FIRST];
+  await fixture.run(5_000, 'silent');
+  fixture.heard = [];
+  await fixture.run(1_000, 'silent');
+  assert.deepEqual([...fixture.reset], ['a']);
+});
+
+test('heartbeats hold back no reset if an established connection is blocked too', async () => {
+  const fixture = new Fixture();
+  fixture.heard = [FIRST];
+  await fixture.run(3_000);
+  await fixture.run(1_000, 'hung');
+  await fixture.run(4_000, 'silent');
+  assert.deepEqual([...fixture.reset], ['a']);
+});
 
 test('a silence of 2.5 s resets nothing, whenever it begins', async () => {
   const fixture = new Fixture();

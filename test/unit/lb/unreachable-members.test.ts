@@ -12,10 +12,11 @@ test('a leader reports unreachable members after allowing time for their acks', 
   let heard: ReadonlyMap<string, boolean> | null = null;
   const unreachableMembers = new UnreachableMembers({
     clock,
-    heard: () => heard,
+    heard: () => heard ?? new Map(),
+    probes: () => heard !== null,
     unacknowledgedMs: () => 300,
     isCutOff: () => false,
-    onCutOff: () => undefined,
+    onContact: () => undefined,
     answers: async () => true,
     onChange: ({ missed, dead }) => {
       const now = [...missed].join();
@@ -77,6 +78,7 @@ class Pair {
   isMissed = false;
   isDead = false;
   wasDead = false;
+  heard: readonly string[] = [];
   #ackedAt = 0;
   readonly #members: UnreachableMembers;
 
@@ -88,7 +90,10 @@ class Pair {
       heard: () => new Map([['n2', clock.now() - this.#ackedAt <= promiseMs - idleIntervalMs]]),
       unacknowledgedMs: () => promiseMs - idleIntervalMs,
       isCutOff: () => this.isCutOff,
-      onCutOff: () => undefined,
+      onContact: ({ heard }) => {
+        this.heard = heard;
+      },
+      probes: () => true,
       answers: async (_address, withinMs) => {
         const answers = this.isPlugged && this.delayMs < withinMs;
         await sleep(clock, answers ? this.delayMs : withinMs);
@@ -117,11 +122,11 @@ for (const [name, timing] of Object.entries(autoSteps)) {
     const pair = new Pair(timing);
     await pair.run(500);
     await pair.run(2_500, { isPlugged: false });
-    assert.ok(pair.isMissed);
+    assert.deepEqual([pair.isMissed, pair.heard], [true, []]);
     // TCP's backoff delays the next ack.
     await pair.run(1_000, { isPlugged: true, hasAgent: false });
     await pair.run(500, { hasAgent: true });
-    assert.deepEqual([pair.isMissed, pair.wasDead], [false, false]);
+    assert.deepEqual([pair.isMissed, pair.wasDead, pair.heard], [false, false, ['n2']]);
 
     await pair.run(name === 'slowest' ? 3_700 : 3_000, { isPlugged: false });
     assert.ok(pair.isDead);
