@@ -138,7 +138,7 @@ export class Candidates {
   #hasNoOtherPlace(vip: Vip): boolean {
     const isRuledOut = (id: NodeId): boolean => {
       const lasting = this.#statesOf(id, vip).filter(
-        (state) => state !== 'agent-away' && state !== 'stopping',
+        (state) => state !== 'agent-away' && state !== 'stopping' && state !== 'responder-failed',
       );
       return treatment(lasting, 'keeps') !== '-';
     };

@@ -19,11 +19,11 @@ import { isSentTo, RESTART_MS } from '../spec/graceful-restart.ts';
 import { peersOf } from '../spec/routing.ts';
 import type { PoolSpec } from '../spec/spec.ts';
 import { isNodeDead } from '../state/ready-nodes.ts';
-import { type Allocation, isEligible, noServices } from '../state/services.ts';
-import { statesFrom, treatment } from '../state/serving.ts';
+import { type Allocation, noServices } from '../state/services.ts';
+import { agentStateOf, statesFrom, treatment } from '../state/serving.ts';
 import { type ClusterState, memberById } from '../state/state.ts';
 import { gracefulPoolsOf, isRankedPool, nextHopRule, poolsKeptInRestart } from './ecmp.ts';
-import { allVips, type Host, responderFailed } from './host.ts';
+import type { Host } from './host.ts';
 
 /**
  * How long the leader waits for a silent member before a stand-in takes over. A pause of up to
@@ -85,14 +85,16 @@ export class StandIns {
     this.#noteAbsences(state, hosts, now);
     const pools = new Map(routed.map((pool) => [pool.name, pool]));
     const { services = noServices } = state;
-    const { allocations, assignments, excludedIds } = services;
+    const { allocations, assignments } = services;
     const isNextHop = nextHopRule(state);
     const statesOf = statesFrom(services, hosts);
     const live = [...hosts];
     // Whether this member would be a stand-in for the VIP, and is not needed as one.
     const isSpare = (id: NodeId, host: Host, vip: Allocation): boolean => {
       const pool = pools.get(vip.pool);
-      if (pool === undefined || !isEligible(id, vip)) return false;
+      if (pool === undefined || treatment(statesOf(id, vip), 'keeps') === 'no') return false;
+      const standsIn = (member: NodeId): boolean =>
+        treatment(statesOf(member, vip), 'routes') === 'last';
       const announces = (it: Host): boolean =>
         isRankedPool(pool) ? rankOf(it, vip).asSuccessor < UNROUTED : it.stability === 'steady';
       if (!pool.ecmp) {
@@ -102,7 +104,7 @@ export class StandIns {
           treatment(statesOf(other, vip), 'relieves') === '-' &&
           announces(it) &&
           isNoWorse(rankOf(it, vip), rankOf(host, vip));
-        return excludedIds.includes(id) && live.some(isSuccessor);
+        return standsIn(id) && live.some(isSuccessor);
       }
       if (isNextHop(id, vip)) return false;
       const isRegular = (other: NodeId): boolean =>
@@ -111,7 +113,7 @@ export class StandIns {
       // The VIP already has a stand-in: this member, or one that has just failed. A stand-in's
       // route may be the only one, so the VIP needs a stand-in until a regular member really
       // announces it.
-      if (owner === id || (excludedIds.includes(owner) && !hosts.has(owner)))
+      if (owner === id || (standsIn(owner) && !hosts.has(owner)))
         return live.some(([other, it]) => isRegular(other) && announces(it));
       // Suppose that the leader finds the member `other` dead. The router must have dropped that
       // member's route by then if the member's sessions use fast BFD. But a leader that is itself
@@ -145,10 +147,10 @@ export class StandIns {
     const absences = new Map<NodeId, Absence>();
     for (const { id } of state.members) {
       const host = hosts.get(id);
-      const isStopping = host?.refuses.has(allVips) && !host.refuses.has(responderFailed);
-      if (host !== undefined && host.stability !== 'unconfirmed' && !isStopping) continue;
+      const agent = agentStateOf(host);
+      if (agent === 'serves' || agent === 'responder-failed') continue;
       const known = this.#absences?.get(id);
-      const beginsRestart = (isStopping || inherited.includes(id)) && !known?.keptPools;
+      const beginsRestart = (agent === 'stopping' || inherited.includes(id)) && !known?.keptPools;
       const absence = beginsRestart
         ? { until: now + RESTART_MS, keptPools: keptPoolsOf(state, id, host) }
         : (known ?? { until: now + RETURN_MS, keptPools: null });

@@ -9,7 +9,7 @@
  * answer applies, so n2 gets none, and `status` gives the probe as the reason.
  */
 import type { NodeId } from '../../raft/types.ts';
-import { allVips, type Host } from '../grants/host.ts';
+import { allVips, type Host, responderFailed } from '../grants/host.ts';
 import { nodeStateOf } from './kubernetes.ts';
 import type { Path } from './link-test.ts';
 import { probeFailureOf, probeReason } from './probes.ts';
@@ -30,10 +30,13 @@ import type { ClusterState } from './state.ts';
  * - `adopts`: the member adopts the VIP while there is no quorum. `late` comes before `last`.
  * - `probed`: the Service probe tests the member. `spread` means for its spread connections only,
  *   and `holder` means also for a VIP that it holds.
+ * - `covers`: the member may announce an aggregate route that contains the VIP.
+ * - `routes`: the member holds a routed VIP. `last` means only as a stand-in.
  */
 // biome-ignore format: the table's columns
 const COLUMNS = {
   takes: 0, keeps: 1, forwards: 2, ecmp: 3, spread: 4, relieves: 5, adopts: 6, probed: 7,
+  covers: 8, routes: 9,
 } as const;
 // biome-ignore format: equally strict answers share a line
 export const STRICTNESS = {
@@ -45,35 +48,37 @@ export const STRICTNESS = {
 
 // biome-ignore format: a table
 const TREATMENTS = {
-  //                   takes   keeps   forwards ecmp    spread  relieves adopts  probed
-  serves:             ['-',    '-',    '-',     '-',    '-',    '-',     '-',    '-'     ],
-  'not-a-node':       ['no',   'no',   '-',     'no',   'no',   'no',    'no',   'no'    ],
-  'not-selected':     ['no',   'no',   '-',     'no',   'no',   'no',    'no',   'no'    ],
-  'no-endpoint':      ['no',   'no',   '-',     'no',   'no',   'no',    'no',   'no'    ],
+  //                   takes  keeps  forwards ecmp   spread relieves adopts probed   covers routes
+  serves:             ['-',   '-',   '-',     '-',   '-',   '-',     '-',   '-',     '-',   '-'   ],
+  'not-a-node':       ['no',  'no',  '-',     'no',  'no',  'no',    'no',  'no',    '-',   '-'   ],
+  'not-selected':     ['no',  'no',  '-',     'no',  'no',  'no',    'no',  'no',    '-',   '-'   ],
+  'no-endpoint':      ['no',  'no',  '-',     'no',  'no',  'no',    'no',  'no',    '-',   '-'   ],
   // Only the leader knows these. The member's kernel serves spread connections without an agent.
-  'agent-away':       ['no',   'no',   '-',     '-',    '-',    'no',    '-',    'spread'],
-  stopping:           ['no',   'no',   '-',     '-',    '-',    'no',    '-',    'spread'],
-  refuses:            ['no',   'no',   '-',     '-',    '-',    'no',    '-',    'spread'],
-  unconfirmed:        ['no',   '-',    '-',     '-',    '-',    'no',    '-',    'spread'],
+  'agent-away':       ['no',  'no',  '-',     '-',   '-',   'no',    '-',   'spread','-',   '-'   ],
+  stopping:           ['no',  'no',  '-',     '-',   '-',   'no',    '-',   'spread','-',   '-'   ],
+  'responder-failed': ['no',  'no',  '-',     '-',   '-',   'no',    '-',   'spread','-',   '-'   ],
+  refuses:            ['no',  'no',  '-',     '-',   '-',   'no',    '-',   'spread','-',   '-'   ],
+  unconfirmed:        ['no',  '-',   '-',     '-',   '-',   'no',    '-',   'spread','-',   '-'   ],
   // These concern only the way from the holder to the member.
-  silent:             ['-',    '-',    '-',     '-',    'no',   '-',     '-',    '-'     ],
-  'path-untested':    ['-',    '-',    '-',     '-',    'no',   '-',     '-',    '-'     ],
-  'path-blocked':     ['-',    '-',    '-',     '-',    'no',   '-',     '-',    '-'     ],
+  silent:             ['-',   '-',   '-',     '-',   'no',  '-',     '-',   '-',     '-',   '-'   ],
+  'path-untested':    ['-',   '-',   '-',     '-',   'no',  '-',     '-',   '-',     '-',   '-'   ],
+  'path-blocked':     ['-',   '-',   '-',     '-',   'no',  '-',     '-',   '-',     '-',   '-'   ],
   // A fault that all members share must not withdraw all routes, so ECMP waits for `avoided`.
   // Without a quorum the record may be old, so a member checks its own proxy before it adopts.
-  'proxy-not-synced': ['-',    '-',    'no',    '-',    'no',   'ecmp',  '-',    '-'     ],
-  unserved:           ['-',    '-',    'no',    'no',   'no',   'no',    '-',    '-'     ],
-  'proxy-failing':    ['-',    '-',    'maybe', '-',    '-',    'ecmp',  '-',    '-'     ],
-  'node-not-ready':   ['-',    '-',    'maybe', '-',    '-',    'ecmp',  '-',    '-'     ],
-  avoided:            ['-',    '-',    '-',     'no',   'no',   '-',     '-',    '-'     ],
+  'proxy-not-synced': ['-',   '-',   'no',    '-',   'no',  'ecmp',  '-',   '-',     '-',   '-'   ],
+  unserved:           ['-',   '-',   'no',    'no',  'no',  'no',    '-',   '-',     '-',   '-'   ],
+  'proxy-failing':    ['-',   '-',   'maybe', '-',   '-',   'ecmp',  '-',   '-',     '-',   '-'   ],
+  'node-not-ready':   ['-',   '-',   'maybe', '-',   '-',   'ecmp',  '-',   '-',     '-',   '-'   ],
+  avoided:            ['-',   '-',   '-',     'no',  'no',  '-',     '-',   '-',     '-',   '-'   ],
   // Routed and spread connections reach a member without ARP for the VIP.
-  'fails-probe':      ['-',    '-',    'no',    'no',   'no',   'no',    'last', '-'     ],
-  'ignores-arp':      ['-',    '-',    'no',    '-',    '-',    'no',    'last', '-'     ],
-  // An operator's choices. For the leader, the last two only break ties (placement-order.ts).
-  'force-drained':    ['no',   'no',   '-',     'no',   'last', 'no',    'no',   'spread'],
-  drained:            ['last', 'last', '-',     'no',   'last', 'no',    'no',   'holder'],
-  cordoned:           ['-',    '-',    '-',     '-',    'last', 'ecmp',  '-',    '-'     ],
-  excluded:           ['-',    '-',    '-',     'last', 'last', 'ecmp',  'late', '-'     ],
+  'fails-probe':      ['-',   '-',   'no',    'no',  'no',  'no',    'last','-',     'no',  '-'   ],
+  'ignores-arp':      ['-',   '-',   'no',    '-',   '-',   'no',    'last','-',     '-',   '-'   ],
+  // An operator's choices. For the leader, the last three only break ties (placement-order.ts).
+  'force-drained':    ['no',  'no',  '-',     'no',  'last','no',    'no',  'spread','-',   '-'   ],
+  drained:            ['last','last','-',     'no',  'last','no',    'no',  'holder','-',   '-'   ],
+  cordoned:           ['-',   '-',   '-',     '-',   'last','ecmp',  '-',   '-',     '-',   '-'   ],
+  'cordoned-pinned':  ['-',   '-',   '-',     '-',   '-',   'ecmp',  '-',   '-',     '-',   '-'   ],
+  excluded:           ['-',   '-',   '-',     'last','last','ecmp',  'late','-',     '-',   'last'],
 } as const satisfies Readonly<Record<string, readonly Answer[]>>;
 
 type Answer = keyof typeof STRICTNESS;
@@ -88,6 +93,7 @@ export const reasons: Readonly<Record<ServingState, string>> = {
   'no-endpoint': 'it has no ready endpoint',
   'agent-away': 'it is unreachable',
   stopping: 'it is stopping, or cannot hold Service VIPs',
+  'responder-failed': 'it cannot hold Service VIPs (see its status)',
   refuses: 'it cannot hold it (see its status)',
   unconfirmed: 'it has not reported to the leader yet',
   silent: "it does not answer on the pool's link",
@@ -103,13 +109,15 @@ export const reasons: Readonly<Record<ServingState, string>> = {
   'force-drained': 'it is drained',
   drained: 'it is drained',
   cordoned: 'its Node is cordoned',
+  'cordoned-pinned': 'its Node is cordoned',
   excluded: 'its Node is labeled exclude-from-external-load-balancers',
 };
 
 export type Vip = Pick<
   Allocation,
   'address' | 'pool' | 'localMembers' | 'selectedMembers' | 'isIdle' | 'egress'
->;
+> &
+  Partial<Pick<Allocation, 'spread' | 'services'>>;
 
 /** What is known of one member. A {@link Host} has all of it but `isAvoided`. */
 interface Evidence extends Partial<Host> {
@@ -146,7 +154,7 @@ export function statesFrom(
     if (vip.selectedMembers?.includes(id) === false) states.push('not-selected');
     else if (!isEligible(id, vip)) states.push('no-endpoint');
     if (member?.refuses?.size) {
-      if (member.refuses.has(allVips)) states.push('stopping');
+      if (member.refuses.has(allVips)) states.push(refusalOf(member.refuses));
       if (member.refuses.has(vip.pool) || member.refuses.has(vip.address)) states.push('refuses');
     }
     if (member?.stability === 'unconfirmed') states.push('unconfirmed');
@@ -159,13 +167,38 @@ export function statesFrom(
     if (link && !link.path.carriesNew)
       states.push(link.path.fault ? 'path-blocked' : 'path-untested');
     if (member?.isDrained) states.push(member.isDrainForced ? 'force-drained' : 'drained');
-    if (member?.isCordoned) states.push('cordoned');
-    if (excludedIds.size > 0 && excludedIds.has(id)) states.push('excluded');
+    // A Node that is about to be removed is both cordoned and excluded, although it has no label.
+    const isExcluded = excludedIds.size > 0 && excludedIds.has(id);
+    if (member?.isCordoned)
+      states.push(!isExcluded && pinsClients(vip) ? 'cordoned-pinned' : 'cordoned');
+    if (isExcluded) states.push('excluded');
     return states;
   };
 }
 
-type Records = Pick<ClusterState, 'members' | 'kubernetes' | 'services'>;
+/** The state that a member's agent puts it in for all VIPs alike. */
+export function agentStateOf(host: Host | undefined): ServingState {
+  if (host === undefined) return 'agent-away';
+  const state = host.refuses.has(allVips) ? refusalOf(host.refuses) : 'serves';
+  return state !== 'stopping' && host.stability === 'unconfirmed' ? 'unconfirmed' : state;
+}
+
+/** Why a member refuses all VIPs. */
+function refusalOf(refuses: ReadonlySet<string>): ServingState {
+  return refuses.has(responderFailed) ? 'responder-failed' : 'stopping';
+}
+
+/**
+ * Whether leaving a node out of a spread would move clients to another pod in the middle of a flow
+ * or session. That is so with session affinity, and for protocols other than TCP.
+ */
+function pinsClients({ spread, services = [] }: Vip): boolean {
+  if (spread === undefined) return false;
+  const ports = services.flatMap((it) => it.ports);
+  return spread.hasAffinity === true || ports.some(({ protocol }) => protocol !== 'tcp');
+}
+
+export type Records = Pick<ClusterState, 'members' | 'kubernetes' | 'services'>;
 const recorded = new WeakMap<Records, StatesOf>();
 
 /**

@@ -42,11 +42,7 @@ export function spreadNodes(
     const why = decidingState(states, 'spread');
     const reason = treatment(states, 'spread') === 'no' ? explain(why, services, id, vip) : '';
     const isFault = why === 'silent' || why === 'avoided' || treatment([why], 'forwards') === 'no';
-    // A Node that is about to be removed is both cordoned and excluded, although it has no label.
-    const isSpared =
-      states.includes('cordoned') && !states.includes('excluded') && pinsClients(vip);
-    const counted = isSpared ? states.filter((it) => it !== 'cordoned') : states;
-    return { id, endpoints, reason, isFault, states: counted };
+    return { id, endpoints, reason, isFault, states };
   });
   // The nodes that come last are left out state by state, as long as another node remains.
   for (const last of lastResorts) {
@@ -55,13 +51,4 @@ export function spreadNodes(
     if (matching.length < usable.length) for (const node of matching) node.reason = reasons[last];
   }
   return nodes.map(({ id, endpoints, reason, isFault }) => ({ id, endpoints, reason, isFault }));
-}
-
-/**
- * Whether leaving out a node would move clients to another pod in the middle of a flow or session.
- * That is so with session affinity, and for protocols other than TCP.
- */
-function pinsClients({ spread, services }: Allocation): boolean {
-  const ports = services.flatMap((it) => it.ports);
-  return spread?.hasAffinity === true || ports.some(({ protocol }) => protocol !== 'tcp');
 }

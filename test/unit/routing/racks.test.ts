@@ -113,10 +113,10 @@ test('a member withholds only the aggregate with a VIP that it may drop', () => 
   const probes = { failures: [{ ...failure, addresses: ['10.1.0.1'] }], silent: [] };
   const services = { ...noServices, allocations, probes };
   assert.deepEqual(
-    [...unsafeAggregates({ spec, services }, 'n1')],
+    [...unsafeAggregates({ spec, services, members: [] }, 'n1')],
     ['10.1.0.0/28', '10.1.0.16/28'],
   );
-  assert.deepEqual([...unsafeAggregates({ spec, services }, 'n2')], ['10.1.0.16/28']);
+  assert.deepEqual([...unsafeAggregates({ spec, services, members: [] }, 'n2')], ['10.1.0.16/28']);
   assert.equal(aggregateOf({ aggregationLength: 28 }, 'fd00::1'), null);
 });
 
