@@ -235,8 +235,7 @@ class Agent {
       this.#loopWatch = this.#watchLoop();
     });
     c.credentials.start();
-    c.kubernetes.start();
-    c.serviceProbes.start();
+    c.services.start();
     c.gateways.start();
     c.node.onView(() => c.gateways.changed());
     c.pathMonitor.start();
@@ -281,8 +280,7 @@ class Agent {
     c.duplicateWatch.stop();
     c.oldElection.stop();
     c.credentials.stop();
-    c.kubernetes.stop();
-    c.serviceProbes.stop();
+    c.services.stop();
     c.gateways.stop();
     c.pathMonitor.stop();
     c.linkTester.stop();

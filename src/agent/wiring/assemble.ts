@@ -26,7 +26,7 @@ import {
   wireStandby,
 } from './member.ts';
 import { wireCredentials, wireRpc } from './rpc.ts';
-import { wireKubernetes, wireLan, wireServiceProbes } from './services.ts';
+import { wireLan, wireServices } from './services.ts';
 import { wireHttp, wireMonitors, wireSources } from './status.ts';
 
 export function assemble(deps: AgentDeps): Components {
@@ -65,9 +65,8 @@ export function assemble(deps: AgentDeps): Components {
   c.oldElection = wireOldElection(c);
   c.credentials = wireCredentials(c);
   c.lan = wireLan(c);
-  c.kubernetes = wireKubernetes(c, link);
-  c.kubernetes.onProbeSettings(() => c.frontends.check());
-  c.serviceProbes = wireServiceProbes(c, link);
+  c.services = wireServices(c, link);
+  c.services.kubernetes.onProbeSettings(() => c.frontends.check());
   c.gateways = wireGateways(c);
   c.linkTester = wireLinkTester(c);
   c.pathMonitor = wirePathMonitor(c);

@@ -38,9 +38,7 @@ import type { Credentials } from '../../pki/agent/credentials.ts';
 import type { readPki } from '../../pki/files.ts';
 import type { Routing } from '../../routing/agent/routing.ts';
 import type { Rpc } from '../../rpc/server.ts';
-import type { Kubernetes } from '../../services/agent/kubernetes.ts';
 import type { Gateways } from '../../services/gateway/gateways.ts';
-import type { ServiceProbes } from '../../services/probe/service-probes.ts';
 import type { openLogStorage } from '../../storage/log-storage.ts';
 import type { LocalVips } from '../../vip/agent/local-vips.ts';
 import type { Reachability } from '../../vip/agent/reachability.ts';
@@ -48,6 +46,7 @@ import type { AnnouncementCounts } from '../../vip/ports.ts';
 import type { ClusterMember } from '../cluster-member.ts';
 import type { FactSources } from '../facts.ts';
 import type { Guards } from '../guards.ts';
+import type { ServiceControl } from '../service-control.ts';
 
 export interface AgentDeps {
   readonly config: AgentConfig;
@@ -90,8 +89,7 @@ export interface Components {
   readonly lb: LbController;
   readonly rpc: Rpc;
   readonly credentials: Credentials;
-  readonly kubernetes: Kubernetes;
-  readonly serviceProbes: ServiceProbes;
+  readonly services: ServiceControl;
   readonly gateways: Gateways;
   readonly linkTester: Tester;
   readonly pathMonitor: PathMonitor;

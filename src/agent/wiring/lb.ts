@@ -166,7 +166,9 @@ function balance(c: Components, frontends: readonly DesiredFrontend[]): void {
   const { spec, members } = c.node.view().state;
   const addresses = members.flatMap(({ address }) => c.addresses.ipOf(hostOf(address)) ?? []);
   c.lb.setMembers(new Set(addresses));
-  c.lb.set({ frontends: withProbeCredentials(frontends, spec, c.kubernetes.probeSettings()) });
+  c.lb.set({
+    frontends: withProbeCredentials(frontends, spec, c.services.kubernetes.probeSettings()),
+  });
 }
 
 export function admitRelayed(c: Components, relayed: Relayed): void {

@@ -90,7 +90,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
       c.rpc.peers().flatMap((it) => (it.connected && it.lastHeardMs === null ? it.id : [])),
     refusingIds: () => c.rpc.peers().flatMap(({ id, isRefused }) => (isRefused ? id : [])),
     gatewayRanks: () => c.gateways.ranks(),
-    avoidedIds: () => c.kubernetes.deadNodes.avoidedIds(),
+    avoidedIds: () => c.services.kubernetes.deadNodes.avoidedIds(),
     probePort: (address, port) => tcpAnswer(clock, { address, port }, LATE_REPLY_MS),
     probeAgent: (address, port) => programAnswer(clock, { address, port }, LATE_REPLY_MS),
     isBalancing: () => c.lb.isReady(),
@@ -121,7 +121,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     balance: (frontends) => c.frontends.set(frontends, c.startedAt === null),
     onLease: () => {
       c.unreachableMembers.check();
-      c.kubernetes.deadNodes.checkMembers();
+      c.services.kubernetes.deadNodes.checkMembers();
     },
     afterTurn: (callback) => void setImmediate(callback),
     // The callback waits for two turns of the event loop. The first turn reads the input that has

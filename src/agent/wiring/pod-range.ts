@@ -31,6 +31,6 @@ export function wirePodRange(c: Components): PodRange {
       findVip(c.node.view().state.spec.vips, address)?.announce !== undefined,
     readSettings: async () =>
       parseProxySettings(await readProxyConfig(httpGet, ownAddress()), ownAddress()),
-    endpointMap: () => c.kubernetes.deadNodes.endpointMap,
+    endpointMap: () => c.services.kubernetes.deadNodes.endpointMap,
   });
 }

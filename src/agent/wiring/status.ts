@@ -100,9 +100,7 @@ export function wireSources(c: Components): FactSources {
       ...c.addresses.alarms(),
       ...c.monitors.flapping.alarms(),
       ...c.credentials.alarms(),
-      ...c.kubernetes.alarms(),
-      ...c.serviceProbes.alarms(),
-      ...c.kubernetes.deadNodes.alarms(),
+      ...c.services.alarms(),
       ...c.lan.alarms(),
       ...c.certificateAlarms.list({
         members: c.node.view().state.members,

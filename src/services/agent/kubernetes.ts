@@ -41,7 +41,7 @@ import { apiServerName } from '../controller/account.ts';
 import type { AddressProbesDeps } from '../controller/address-probes.ts';
 import type { AnswerWatchDeps } from '../controller/answer-watch.ts';
 import { type Change, type ControllerConfig, startingReport } from '../controller/protocol.ts';
-import { ControllerProcess } from './controller-process.ts';
+import { ControllerProcess, type ControllerProcessDeps } from './controller-process.ts';
 import { DeadNodes, type DeadNodesDeps } from './dead-nodes.ts';
 import { Invitation, type InvitationDeps } from './invitation.ts';
 import { PortFilters } from './port-filters.ts';
@@ -57,6 +57,9 @@ const MAX_REQUEST_CHARS = 64 * 1024;
  */
 const NEEDED_REFRESH_MS = 500;
 const noToken = 'the leader has no token; start the other voters, or connect again';
+
+export type Tokens = Pick<TokenStore, keyof TokenStore>;
+export type RunningController = Pick<ControllerProcess, keyof ControllerProcess>;
 
 export interface KubernetesDeps
   extends TokenStoreDeps,
@@ -78,6 +81,9 @@ export interface KubernetesDeps
     | 'probeServices'
     | 'status'
   >;
+  /** The simulator has no files and no child processes, so it replaces these two. */
+  readonly tokens?: Tokens;
+  readonly startController?: (deps: ControllerProcessDeps) => RunningController;
   readonly lan?: Pick<Lan, 'view' | 'request'>;
   readonly unserved?: () => readonly UnservedVips[];
   /** Resolves a member's DNS name from the cache. */
@@ -87,12 +93,12 @@ export interface KubernetesDeps
 export class Kubernetes implements KubernetesOperations {
   readonly deadNodes: DeadNodes;
   readonly #deps: KubernetesDeps;
-  readonly #tokens: TokenStore;
+  readonly #tokens: Tokens;
   readonly #invitation: Invitation;
   readonly #vipWatch: VipWatch;
   readonly #resources: KubernetesResources;
   readonly #portFilters: PortFilters;
-  #controller: { readonly tenure: string; readonly process: ControllerProcess } | null = null;
+  #controller: { readonly tenure: string; readonly process: RunningController } | null = null;
   /** Writes run one at a time, so that each builds on the state that the last one left. */
   readonly #write = serial();
   #timer: Timer | null = null;
@@ -101,7 +107,7 @@ export class Kubernetes implements KubernetesOperations {
 
   constructor(deps: KubernetesDeps) {
     this.#deps = deps;
-    this.#tokens = new TokenStore(deps, () => this.#schedule());
+    this.#tokens = deps.tokens ?? new TokenStore(deps, () => this.#schedule());
     this.#resources = new KubernetesResources(deps, () => this.#schedule());
     this.#vipWatch = new VipWatch(deps, () => this.#schedule());
     this.#invitation = new Invitation(deps);
@@ -333,7 +339,7 @@ export class Kubernetes implements KubernetesOperations {
   }
 
   #update(): void {
-    const { clock, log, node } = this.#deps;
+    const { clock, log, node, startController = (it) => new ControllerProcess(it) } = this.#deps;
     const tenure = this.#tenure();
     this.#vipWatch.update(tenure !== null);
     this.#refreshTimer?.cancel();
@@ -347,7 +353,7 @@ export class Kubernetes implements KubernetesOperations {
     this.#controller?.process.stop();
     this.#controller = null;
     if (tenure === null) return;
-    const process = new ControllerProcess({
+    const process = startController({
       clock,
       log,
       probe: this.#deps.probe,
