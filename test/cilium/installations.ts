@@ -1,4 +1,4 @@
-/** The two ways to run Holdfast on the cluster, and how an operator upgrades and removes each. */
+/** The ways to run Holdfast on the cluster, and how an operator upgrades and removes each. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
@@ -6,13 +6,14 @@ import { deb } from '../../packaging/packages/formats.ts';
 import { pack } from '../../packaging/packages/pack.ts';
 import { defined } from '../../src/base/assert.ts';
 import { defaultImage, localRepository } from '../../src/cli/manifest/image.ts';
-import type { HelmRelease } from '../kubernetes/helm-release.ts';
+import { type HelmRelease, namespace } from '../kubernetes/helm-release.ts';
 import type { KubernetesNode } from '../kubernetes/node.ts';
 import type { PlainCluster } from '../kubernetes/plain-cluster.ts';
 import { untilPasses } from '../lab/harness/clock.ts';
 import { architecture } from '../packages/debian.ts';
 
 export const ranges = ['10.77.0.200-10.77.0.220', 'fd77::200-fd77::220'] as const;
+const asAdmin = '--kubeconfig /etc/kubernetes/admin.conf';
 
 export interface Installation {
   /**
@@ -71,28 +72,29 @@ export class Chart implements Installation {
 export class Packages implements Installation {
   readonly #cluster: PlainCluster;
   readonly #directory: string;
+  /** The nodes that get the package. */
+  readonly #nodes: readonly KubernetesNode[];
 
-  constructor(cluster: PlainCluster) {
+  constructor(cluster: PlainCluster, nodes = cluster.nodes) {
     this.#cluster = cluster;
+    this.#nodes = nodes;
     this.#directory = join(cluster.shared, 'packages');
   }
 
   async install(): Promise<string> {
-    const { nodes, lab } = this.#cluster;
+    const { lab } = this.#cluster;
     await pack({ architecture, formats: [deb], target: this.#directory, quick: true });
-    await Promise.all(nodes.map((node) => this.#installPackage(node)));
+    await Promise.all(this.#nodes.map((node) => this.#installPackage(node)));
     await this.holdfast(`init --vip ${lab.vip} --for none --now`);
     // Only n1 has an API server, so the frontend's other backends would count as down.
     const api = `${lab.host('n1').address}:6443`;
     await this.holdfast('frontend remove kube-apiserver --yes');
     await this.holdfast('frontend add kube-apiserver --port 6443 --no-members');
     await this.holdfast(`backend add ${api}`);
-    for (const name of ['n2', 'n3']) await this.join(name, 'voter');
-    await this.join('n4', 'speaker');
+    for (const { name } of this.#nodes.slice(1))
+      await this.join(name, name === 'n4' ? 'speaker' : 'voter');
     const pools = ranges.map((range) => `--pool ${range}`).join(' ');
-    return this.holdfast(
-      `kubernetes connect --crds --kubeconfig /etc/kubernetes/admin.conf ${pools}`,
-    );
+    return this.holdfast(`kubernetes connect --crds ${asAdmin} ${pools}`);
   }
 
   doctor(name: string): Promise<string> {
@@ -116,17 +118,55 @@ export class Packages implements Installation {
 
   /** The package restarts the agent once the leader allows it. */
   async upgrade(): Promise<void> {
-    for (const node of this.#cluster.nodes) await this.#installPackage(node);
+    for (const node of this.#nodes) await this.#installPackage(node);
   }
 
   async remove(): Promise<void> {
-    await this.holdfast('kubernetes disconnect --yes --kubeconfig /etc/kubernetes/admin.conf');
+    await this.holdfast(`kubernetes disconnect --yes ${asAdmin}`);
     const purge = 'systemctl disable --now holdfast && holdfast reset --yes && dpkg -P holdfast';
-    await Promise.all(this.#cluster.nodes.map(({ system }) => system.sh(purge)));
+    await Promise.all(this.#nodes.map(({ system }) => system.sh(purge)));
     await this.#cluster.kubectl('delete crd addresspools.holdfast.io bgppeers.holdfast.io');
   }
 
   async #installPackage({ system }: KubernetesNode): Promise<void> {
     await system.sh(`dpkg -i ${this.#directory}/holdfast_*.deb`);
+  }
+}
+
+/** The README's second way: the package on the control plane, and a speaker pod on each worker. */
+export class AddedSpeakers implements Installation {
+  readonly #release: HelmRelease;
+  readonly #voter: Packages;
+
+  constructor(release: HelmRelease) {
+    this.#release = release;
+    this.#voter = new Packages(release.cluster, [release.cluster.node('n1')]);
+  }
+
+  async install(): Promise<string> {
+    const connected = await this.#voter.install();
+    const added = await this.holdfast(`kubernetes add-speakers --image ${defaultImage} ${asAdmin}`);
+    return connected + added;
+  }
+
+  doctor(name: string): Promise<string> {
+    return this.#release.holdfast(`doctor --node ${name}`);
+  }
+
+  holdfast(line: string): Promise<string> {
+    return this.#voter.holdfast(line);
+  }
+
+  /** The speakers restart first, so that VIPs return to them when the voter restarts. */
+  async upgrade(): Promise<void> {
+    await this.#release.kubectl('rollout restart daemonset/holdfast-speaker');
+    await this.#release.kubectl('rollout status daemonset --timeout=8m');
+    await this.#voter.upgrade();
+  }
+
+  async remove(): Promise<void> {
+    await this.holdfast(`kubernetes remove-speakers --yes ${asAdmin}`);
+    await this.#release.cluster.kubectl(`delete namespace --ignore-not-found ${namespace}`);
+    await this.#voter.remove();
   }
 }

@@ -55,13 +55,15 @@ const upgrading: Scenarios = { 'a rolling upgrade loses no connection': upgrade 
 const losingPower: Scenarios = {
   "new connections avoid a dead worker's pod before Kubernetes notices": loseWorker,
 };
+const advising: Scenarios = { 'the installation and doctor say what Cilium needs': adviseOperator };
 const serving: Scenarios = {
   'Cluster, Local and spread Services answer on IPv4 and IPv6': serveBothFamilies,
-  'the installation and doctor say what Cilium needs': adviseOperator,
+  ...advising,
 };
 
-// Every combination is upgraded. To keep the run short, the other scenarios run once for each mode,
-// or only once. The order needs the fewest restarts of Cilium and installations of Holdfast.
+// The chart and the packages are upgraded in both modes. To keep the run short, the other scenarios
+// run once for each mode, or only once. The order needs the fewest restarts of Cilium and
+// installations of Holdfast.
 scenario("VXLAN, chart: the guide's migration keeps the addresses", [withLbIpam], (scene) =>
   migrate(scene, modes.VXLAN),
 );
@@ -72,6 +74,7 @@ using('VXLAN', 'chart', {
   ...upgrading,
   ...losingPower,
 });
+using('VXLAN', 'add-speakers', { ...advising, ...upgrading });
 using('VXLAN', 'packages', {
   'a cordoned holder gives up its VIP, and loses no connection': cordonHolder,
   'a new member gets VIPs, and no connection is lost': addMember,

@@ -18,7 +18,7 @@ import type { Pod } from '../lab/harness/pods.ts';
 import { must, run } from '../lab/harness/shell.ts';
 import { Cilium } from './cilium.ts';
 import type { CiliumDirectory } from './directory.ts';
-import { Chart, type Installation, Packages } from './installations.ts';
+import { AddedSpeakers, Chart, type Installation, Packages } from './installations.ts';
 
 export const workers = ['n2', 'n3', 'n4'] as const;
 
@@ -27,7 +27,7 @@ const services = { cluster: 'Cluster', local: 'Local', spread: 'Local' } as cons
 export type ServiceName = keyof typeof services;
 export const serviceNames = Object.keys(services) as readonly ServiceName[];
 
-export type InstallationName = 'packages' | 'chart';
+export type InstallationName = 'packages' | 'add-speakers' | 'chart';
 
 export class Scene implements AsyncDisposable {
   readonly cluster: PlainCluster;
@@ -44,7 +44,11 @@ export class Scene implements AsyncDisposable {
     this.cluster = release.cluster;
     this.release = release;
     this.packages = new Packages(this.cluster);
-    this.#installations = { packages: this.packages, chart: new Chart(release) };
+    this.#installations = {
+      packages: this.packages,
+      'add-speakers': new AddedSpeakers(release),
+      chart: new Chart(release),
+    };
     this.#directory = directory;
     this.values = values;
   }

@@ -166,12 +166,12 @@ test('where Cilium runs, the voters mark dead pods unless the values say otherwi
   assert.equal(await marks(cilium, '--set=services.avoidDeadNodes=false'), false);
 });
 
-test('the agents mount the BPF file system only where Cilium runs', async () => {
+test('the agents mount the BPF file system, also before Cilium is installed', async () => {
   const mounts = async (...flags: string[]): Promise<number> => {
     const text = await helm('template', 'holdfast', chartDirectory, ...flags);
     return [...text.matchAll(/mountPath: \/sys\/fs\/bpf\s+readOnly: true/g)].length;
   };
-  assert.deepEqual([await mounts(), await mounts('--api-versions=cilium.io/v2')], [0, 2]);
+  assert.deepEqual([await mounts(), await mounts('--api-versions=cilium.io/v2')], [2, 2]);
 });
 
 test('without voters, the chart has no cluster-wide permissions', async () => {

@@ -309,11 +309,9 @@ spec:
             - name: settings
               mountPath: /run/settings
               readOnly: true
-            {{- if (or (.Capabilities.APIVersions.Has "cilium.io/v2") (not (empty (lookup "v1" "ConfigMap" "kube-system" "cilium-config")))) }}
             - name: bpf
               mountPath: /sys/fs/bpf
               readOnly: true
-            {{- end }}
             - name: sysctls
               mountPath: /host/proc/sys/net
             - name: tun
@@ -337,12 +335,10 @@ spec:
               - path: agent.yaml
                 fieldRef:
                   fieldPath: "metadata.annotations['holdfast.io/agent-config']"
-        {{- if (or (.Capabilities.APIVersions.Has "cilium.io/v2") (not (empty (lookup "v1" "ConfigMap" "kube-system" "cilium-config")))) }}
         - name: bpf
           hostPath:
             path: /sys/fs/bpf
             type: Directory
-        {{- end }}
         - name: sysctls
           hostPath:
             path: /proc/sys/net

@@ -217,7 +217,7 @@ function wipingDaemonSet(role: Role): object {
 
 function daemonSet(role: Role, flags: readonly unknown[]): object {
   const spec = {
-    ...podWith(container(role, flags), [...mounts(), { ...ciliumMount, condition: runsCilium }]),
+    ...podWith(container(role, flags), [...mounts(), ciliumMount]),
     serviceAccountName: `holdfast-${role}`,
     automountServiceAccountToken: true,
     terminationGracePeriodSeconds: PRE_STOP_SECONDS + STOP_SECONDS,

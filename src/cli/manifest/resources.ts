@@ -7,7 +7,7 @@ import { dirname } from 'node:path';
 import type { Endpoint } from '../../config/endpoint.ts';
 import { type Paths, pathsFor } from '../../config/paths.ts';
 import { supervisor } from './image.ts';
-import { type Expression, when } from './template.ts';
+import type { Expression } from './template.ts';
 
 /** A file on each host, or the key `secret` of a Kubernetes Secret. */
 export type SecretSource = { readonly file: string } | { readonly name: string };
@@ -28,14 +28,13 @@ export interface Mount {
   readonly mountPath: string;
   readonly readOnly?: true;
   readonly source: object;
-  /** The pod gets the mount only if this is true when the chart is rendered. */
-  readonly condition?: Expression;
 }
 
 /**
- * Where Cilium pins its connection tables. The kernel creates this directory if it has eBPF, as
- * Cilium requires. Mount propagation is not requested, because a pod that asks for it does not
- * start on a host whose mounts are private.
+ * Where Cilium pins its connection tables. Every agent's pod mounts it, because a manifest may be
+ * written without a cluster to ask, or before Cilium is installed. The kernel creates the directory
+ * if it has eBPF, which Service VIPs need too. Mount propagation is not requested, because a pod
+ * that asks for it does not start on a host whose mounts are private.
  */
 export const ciliumMount: Mount = {
   name: 'bpf',
@@ -104,7 +103,6 @@ function podSpec(workload: Workload, containerFields: object): object {
     resources: { requests: { cpu: '250m', memory: '128Mi' } },
     ...containerFields,
   };
-  // These manifests are written before there is a cluster to ask whether it runs Cilium.
   return podWith(container, [...mountsOf(workload), ciliumMount]);
 }
 
@@ -122,11 +120,7 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
     { name: 'tun', mountPath: '/dev/net', source: hostPath('/dev/net', 'DirectoryOrCreate') },
     { name: 'tmp', mountPath: '/tmp', source: { emptyDir: {} } },
   ];
-  const forEachMount = (render: (mount: Omit<Mount, 'condition'>) => object): unknown[] =>
-    mounts.map(({ condition, ...mount }) =>
-      condition === undefined ? render(mount) : when(condition, render(mount)),
-    );
-  const volumeMounts = forEachMount(({ source: _source, ...mount }) => mount);
+  const volumeMounts = mounts.map(({ source: _source, ...mount }) => mount);
   return {
     hostNetwork: true,
     priorityClassName: 'system-node-critical',
@@ -137,7 +131,7 @@ export function podWith(container: object, ownMounts: readonly Mount[]): object 
     enableServiceLinks: false,
     terminationGracePeriodSeconds: 15,
     containers: [{ ...container, volumeMounts }],
-    volumes: forEachMount(({ name, source }) => ({ name, ...source })),
+    volumes: mounts.map(({ name, source }) => ({ name, ...source })),
   };
 }
 

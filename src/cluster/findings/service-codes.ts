@@ -259,10 +259,14 @@ export const serviceCodes = {
     scope: 'host',
     sharedBy: 'any',
     meaning: "The agent cannot read Cilium's connection table.",
-    remedy: anywhere(
-      "leave Cilium's `bpf.root` at /sys/fs/bpf; mount that directory in Holdfast's pods, as " +
-        '`helm upgrade` does once Cilium runs; if the layout is unknown, upgrade Holdfast',
-    ),
+    remedy: {
+      systemd:
+        "leave Cilium's `bpf.root` at /sys/fs/bpf; if the layout is unknown, upgrade Holdfast",
+      pod:
+        "leave Cilium's `bpf.root` at /sys/fs/bpf, and restart the pod; if the pod does not " +
+        'mount that directory, repeat `holdfast kubernetes add-speakers` or `helm upgrade`, ' +
+        'whichever installed it; if the layout is unknown, upgrade Holdfast',
+    },
   },
   'cilium-device-missing': {
     severity: 'advice',

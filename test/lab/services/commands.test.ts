@@ -157,6 +157,7 @@ test('add-speakers keeps the values that it is not given, also those of 0.6.0', 
   await addOldSpeakers();
   const upgraded = await addSpeakers('');
   assert.equal(upgraded?.template.spec?.containers[0]?.image, `registry.example/lb:${version}`);
+  assert.ok(upgraded?.template.spec?.volumes?.some((it) => it.hostPath?.path === '/sys/fs/bpf'));
   assert.deepEqual(upgraded, await addSpeakers(`-f ${valuesFile(values)}`));
   assert.deepEqual(upgraded, await addSpeakers('--image registry.example/lb'));
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { V1DaemonSet, V1Pod } from '@kubernetes/client-node';
-import { parse } from 'yaml';
+import { parse, parseAllDocuments } from 'yaml';
 import { UNIT_RIGHTS } from '../../../src/linux/process/capabilities.ts';
 import { command, type Outcome } from './world.ts';
 
@@ -26,6 +26,19 @@ test('the pod passes on the bootstrap flags and mounts the host paths', async ()
     [...paths],
     ['/srv/vip', '/srv/key', '/sys/fs/bpf', '/proc/sys/net', '/dev/net'],
   );
+});
+
+test("the chart's pods can read Cilium's table, although no cluster was asked", async () => {
+  const { out } = await command(['manifest', 'install']);
+  const pods = parseAllDocuments(out).flatMap(
+    (it) => (it.toJS() as V1DaemonSet).spec?.template.spec ?? [],
+  );
+  const mounts = pods.map(({ containers }) =>
+    containers[0]?.volumeMounts?.find(({ mountPath }) => mountPath === '/sys/fs/bpf'),
+  );
+  const readOnly = { name: 'bpf', mountPath: '/sys/fs/bpf', readOnly: true };
+  assert.deepEqual(mounts, [readOnly, readOnly]);
+  assert.doesNotMatch(out, /pods\/status/, 'only finding Cilium grants a permission');
 });
 
 test('the pod has the capabilities of the unit, except CAP_CHOWN', async () => {

@@ -185,3 +185,10 @@ test('what takes work on every host to replace is reported a year ahead', () => 
   assert.deepEqual(codesAt(30, 999), ['certificate', 'worker-token', 'speaker-token']);
   assert.deepEqual(codesAt(30, 30), ['ca', 'worker-token', 'speaker-token']);
 });
+
+test("the advice for Cilium's unreadable table fits the way of installing", () => {
+  const remedy = (isPod: boolean): string =>
+    findingOf({ code: 'cilium-table-unreadable', message: '' }, { name: 'n4', isPod }).remedy;
+  assert.match(remedy(true), /add-speakers` or `helm upgrade/);
+  assert.doesNotMatch(remedy(false), /helm|pod/);
+});
