@@ -217,7 +217,7 @@ for (const { vip, client, ttlAt } of families) {
         for (const flags of [SYN, ACK]) wire.send(segment(connection, flags));
       }
     }
-    assert.ok(connection > 65_536);
+    assert.ok(connection > 131_072);
     assert.deepEqual(await passedOn(segment(2, ACK)), []);
     assert.equal(handovers.forward(vip, NEXT), false);
     handovers.untrack(vip);

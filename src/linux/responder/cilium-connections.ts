@@ -33,16 +33,16 @@ const IPPROTO_TCP = 6;
 const TUPLE_F_SERVICE = 4;
 
 const VALUE_BYTES = 56;
-/** The offset of a value's flags. */
-const FLAGS = 36;
+/** Offsets in a value. */
+const [LIFETIME, FLAGS] = [32, 36];
 /** The flags rx_closing and tx_closing. Cilium sets them at the client's FIN or reset. */
 const CLOSING = 0b11;
 const SEEN_NON_SYN = 1 << 4;
 const ENTRIES_PER_TURN = 4_096;
 /**
  * Cilium can keep the entry of a lone SYN for hours after it has expired. Port scans and SYN floods
- * leave so many of them that they would fill the responder's table, which ends the handover. So a
- * listing reports only this many connections whose handshake is not complete.
+ * leave so many of them that copying them all would delay a handover. So for each VIP, a listing
+ * reports only this many connections whose handshake is not complete.
  */
 export const MAX_HALF_OPEN = 4_096;
 
@@ -51,6 +51,8 @@ export interface CiliumConnection {
   readonly to: Endpoint;
   /** Whether the client has sent more than its SYN. */
   readonly isAnswered: boolean;
+  /** When the entry expires, on Cilium's own clock. Each packet of the client postpones that. */
+  readonly lifetime: number;
 }
 
 interface Request {
@@ -112,7 +114,9 @@ async function list(requests: readonly Request[]): Promise<void> {
     if (addresses.length > 0) await listTable(family, addresses, visit);
   }
   using sockets = new SocketDiag();
-  await sockets.connected((to, client) => visit({ client, to, isAnswered: true }));
+  await sockets.connected((to, client) =>
+    visit({ client, to, isAnswered: true, lifetime: Infinity }),
+  );
 }
 
 async function listTable(
@@ -124,9 +128,11 @@ async function listTable(
   if (map === null) return;
   const size = ADDRESS_BYTES[family];
   const vips = new Map(
-    addresses.map((address) => [Buffer.from(parseIp(address) ?? []).toString('latin1'), address]),
+    addresses.map((address) => [
+      Buffer.from(parseIp(address) ?? []).toString('latin1'),
+      { address, halfOpen: 0 },
+    ]),
   );
-  let halfOpen = 0;
   for (const { keys, values, count } of mapBatches(map, ENTRIES_PER_TURN)) {
     for (let index = 0; index < count; index++) {
       const key = index * map.keyBytes;
@@ -137,12 +143,13 @@ async function listTable(
       const vip = vips.get(keys.toString('latin1', key, key + size));
       if (vip === undefined) continue;
       const isAnswered = (flags & SEEN_NON_SYN) !== 0;
-      if (!isAnswered && ++halfOpen > MAX_HALF_OPEN) continue;
+      if (!isAnswered && ++vip.halfOpen > MAX_HALF_OPEN) continue;
       const client = formatIp(keys.subarray(key + size, rest));
       visit({
         client: { address: client, port: keys.readUInt16BE(rest + CLIENT_PORT) },
-        to: { address: vip, port: keys.readUInt16BE(rest + SERVICE_PORT) },
+        to: { address: vip.address, port: keys.readUInt16BE(rest + SERVICE_PORT) },
         isAnswered,
+        lifetime: values.readUInt32LE(index * VALUE_BYTES + LIFETIME),
       });
     }
     await nextTurn();

@@ -10,7 +10,7 @@
 import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily, mappedBytes } from '../../base/ip.ts';
-import { nextTurn, type Work } from '../../base/slices.ts';
+import { atOnce, nextTurn, type Work } from '../../base/slices.ts';
 import type { ConnectionCounts, HandoverLink, HandoverTable } from '../../vip/responder.ts';
 import { KEY_BYTES, macKey } from '../bpf/fence-program.ts';
 import {
@@ -28,7 +28,7 @@ import { Errno, unless } from '../libc.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { u32 } from '../netlink/message.ts';
 import { monotonicNow } from '../process/clock.ts';
-import { CiliumConnections } from './cilium-connections.ts';
+import { type CiliumConnection, CiliumConnections } from './cilium-connections.ts';
 
 const HANDOVERS: MapShape = {
   type: MapType.hash,
@@ -43,7 +43,7 @@ const FLOWS: MapShape = {
   name: 'holdfast_flows',
   keyBytes: 2 * KEY_BYTES + 8,
   valueBytes: 8,
-  maxEntries: 65_536,
+  maxEntries: 131_072,
   growsOnDemand: true,
 };
 const RECENT: MapShape = {
@@ -59,9 +59,12 @@ const [OPENED, CLOSED] = [48, 56];
 /** The unit of time in `flows`. */
 const TICK_MS: Millis = 2 ** 30 / 1e6;
 const KEYS_PER_TURN = 2_048;
+/** The most connections that are copied into `flows`. The rest of it is left for new ones. */
+const MAX_COPIES = 0.75 * FLOWS.maxEntries;
 
-/** What conntrack and Cilium both tell of a connection. */
-type Listed = Pick<Connection, 'client' | 'to' | 'answers' | 'state' | 'isAnswered'>;
+/** What conntrack and Cilium tell of a connection. */
+type Listed = Pick<Connection, 'client' | 'to' | 'answers' | 'state' | 'isAnswered'> &
+  (Pick<Connection, 'secondsLeft'> | Pick<CiliumConnection, 'lifetime'>);
 
 interface Tracked {
   readonly id: number;
@@ -73,6 +76,8 @@ interface Tracked {
    */
   added: number;
   removed: number;
+  /** The connections that the agent has copied into `flows`, and may drop if there are too many. */
+  readonly copies: { readonly key: string; readonly recency: number }[];
 }
 
 export class EbpfHandovers implements HandoverTable {
@@ -87,6 +92,7 @@ export class EbpfHandovers implements HandoverTable {
   readonly #cilium = new CiliumConnections();
   #conntrack: Conntrack | null = null;
   #lastId = 0;
+  #copiesMade = 0;
 
   /**
    * @param attach attaches the responder, the eBPF program that contains this code, to an interface
@@ -97,7 +103,7 @@ export class EbpfHandovers implements HandoverTable {
   }
 
   track(address: string, link: HandoverLink, isSpread = false): void {
-    const tracked = { id: ++this.#lastId, link, isSpread, added: 0, removed: 0 };
+    const tracked = { id: ++this.#lastId, link, isSpread, added: 0, removed: 0, copies: [] };
     this.#attach(link.index);
     updateMap(this.maps.handovers, mappedBytes(address), entryOf(tracked));
     this.#tracked.set(address, tracked);
@@ -118,12 +124,15 @@ export class EbpfHandovers implements HandoverTable {
     let failure: unknown = null;
     await this.#list([address], (connection, key) => {
       if (connection.state !== 'open' || failure !== null) return;
+      if (this.#tracked.get(address) !== tracked) return;
       try {
         if (!addToMap(this.maps.flows, key, u64(tracked.id))) {
           if (this.#flow(key).readUInt32LE(0) === tracked.id) return;
           updateMap(this.maps.flows, key, u64(tracked.id));
         }
         tracked.added++;
+        tracked.copies.push({ key: key.toString('latin1'), recency: recencyOf(connection) });
+        if (++this.#copiesMade % KEYS_PER_TURN === 0) this.#dropExcess();
       } catch (error) {
         // Save the error, and throw it only after the conntrack dump has ended. Throwing here would
         // also end the dump for the other VIPs that share it.
@@ -131,6 +140,22 @@ export class EbpfHandovers implements HandoverTable {
       }
     });
     if (failure !== null) throw failure;
+  }
+
+  /**
+   * Many listed connections may have ended: Cilium keeps for hours those that a server has reset,
+   * and conntrack keeps for a day those whose client has vanished. Their copies would fill `flows`,
+   * which ends the handover of every VIP. So the VIP with the most copies loses those that have
+   * been idle for longest. A copy stays if a packet of its connection has arrived since.
+   */
+  #dropExcess(): void {
+    const all = [...this.#tracked.values()];
+    while (all.reduce((sum, { copies }) => sum + copies.length, 0) > MAX_COPIES) {
+      const { id, copies } = all.reduce((a, b) => (b.copies.length > a.copies.length ? b : a));
+      copies.sort((a, b) => a.recency - b.recency);
+      const oldest = copies.splice(0, Math.ceil(copies.length / 48));
+      atOnce(this.#remove(oldest.map(({ key }) => [Buffer.from(key, 'latin1'), u64(id)])));
+    }
   }
 
   forward(address: string, mac: string | null): boolean {
@@ -248,6 +273,17 @@ export class EbpfHandovers implements HandoverTable {
     unless([Errno.ENOENT], () => lookUpMap(this.maps.flows, key, value));
     return value;
   }
+}
+
+/**
+ * Larger for a connection that has had a packet more recently, because each packet restarts the
+ * entry's timeout. But conntrack shortens that timeout to 300 s while data awaits its ACK, as on
+ * the busiest connections. The timeouts of opening and closing connections are 120 s at most.
+ */
+function recencyOf(connection: Listed): number {
+  if ('lifetime' in connection) return connection.lifetime;
+  const { isAnswered, secondsLeft } = connection;
+  return isAnswered && secondsLeft > 120 && secondsLeft <= 300 ? Infinity : secondsLeft;
 }
 
 /** struct handover. `next` is absent until the next hop has been chosen. */

@@ -3,6 +3,7 @@
  * Cilium, conntrack sees none of their connections. Those to port 80 go to the node's own pod, and
  * are recorded in pinned eBPF maps. Those to port 443 end on the node, like a Gateway's.
  */
+import type { Entries } from './cilium-tables.ts';
 import type { Host } from './host.ts';
 import type { CiliumConfig } from './programs/cilium-child.ts';
 import { shell } from './proxied-cluster.ts';
@@ -12,8 +13,12 @@ import { Station } from './station.ts';
 export const [POD_SERVICE_PORT, GATEWAY_PORT] = [80, 443];
 const [vips4, vips6] = ['10.77.0.192/26', 'fd77::200/120'];
 
+export interface CiliumStandIn {
+  addEntries(entries: Entries): Promise<unknown>;
+}
+
 /** @param host has a pod. Only the agents that it starts afterwards can see the maps. */
-export async function startCilium(host: Host): Promise<void> {
+export async function startCilium(host: Host): Promise<CiliumStandIn> {
   const number = host.name.slice(1);
   const routes = (family: number, vips: string, pod: string): string =>
     `ip -${family} route add ${vips} via ${pod} table 80
@@ -59,4 +64,5 @@ export async function startCilium(host: Host): Promise<void> {
     ...['nsenter', `--target=${node.child.pid}`, '--mount', 'unshare', '--mount'],
     ...['sh', '-ec', readOnly, 'sh', ...host.agentWrapper],
   ];
+  return { addEntries: (entries) => node.request('addEntries', entries) };
 }

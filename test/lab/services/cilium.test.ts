@@ -4,8 +4,14 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { defined } from '../../../src/base/assert.ts';
 import { MAX_HALF_OPEN } from '../../../src/linux/responder/cilium-connections.ts';
-import { GATEWAY_PORT, POD_SERVICE_PORT, startCilium } from '../harness/cilium.ts';
+import {
+  type CiliumStandIn,
+  GATEWAY_PORT,
+  POD_SERVICE_PORT,
+  startCilium,
+} from '../harness/cilium.ts';
 import { throughout, until } from '../harness/clock.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
@@ -29,6 +35,7 @@ const vips = unspread.flatMap((name) => services[name].vips);
 
 let lab: Lab;
 let cluster: ProxiedCluster;
+const ciliums = new Map<Host, CiliumStandIn>();
 let nextPort = 10_000;
 
 before(async () => {
@@ -36,7 +43,12 @@ before(async () => {
   cluster = await ProxiedCluster.form(lab, 'voter');
   await Promise.all(
     cluster.members.map(async (host) => {
-      await Promise.all([addNode(cluster.api, host), startCilium(host), host.stopAgent(60_000)]);
+      const [cilium] = await Promise.all([
+        startCilium(host),
+        addNode(cluster.api, host),
+        host.stopAgent(60_000),
+      ]);
+      ciliums.set(host, cilium);
       await host.startAgent();
     }),
   );
@@ -58,6 +70,10 @@ const notOn = ({ name }: Host): RegExp => new RegExp(`^(?!${name})n\\d$`);
 
 async function holderOf(vip: string): Promise<Host> {
   return lab.host((await untilAnswered(lab, [vip], /^n\d$/)).get(vip) ?? '');
+}
+
+function cordon(host: Host, unschedulable: boolean): Promise<unknown> {
+  return cluster.api.call('PATCH', `/api/v1/nodes/${host.name}`, { spec: { unschedulable } });
 }
 
 class Clients implements AsyncDisposable {
@@ -125,8 +141,6 @@ test('connections survive a rolling restart of all agents', async () => {
 });
 
 test('VIPs leave a cordoned Node and return to it, with their connections', async () => {
-  const cordon = (host: Host, unschedulable: boolean): Promise<unknown> =>
-    cluster.api.call('PATCH', `/api/v1/nodes/${host.name}`, { spec: { unschedulable } });
   await using clients = new Clients();
   await clients.open(unspread);
   const first = await holderOf(services.cluster.vips[0]);
@@ -205,4 +219,24 @@ test('the entries that a SYN flood has left in Cilium do not fill the table of a
     console.log(table.counts('${vip}').connections);`,
   );
   assert.equal(Number(copied), COUNT + MAX_HALF_OPEN);
+});
+
+test('VIPs return with their connections to a host where servers have reset very many', async () => {
+  const [vip] = services.cluster.vips;
+  const first = await holderOf(vip);
+  const others = cluster.members.filter((host) => host !== first);
+  const resets = { vip, first: 0, count: 140_000, idleSeconds: 600 };
+  await defined(ciliums.get(first), 'Cilium').addEntries(resets);
+  await using clients = new Clients();
+  await clients.open(unspread);
+  await cordon(first, true);
+  await untilAnswered(lab, vips, notOn(first));
+  await clients.open(unspread);
+  await cordon(first, false);
+  for (const host of others) await cordon(host, true);
+  await untilAnswered(lab, vips, new RegExp(`^${first.name}$`));
+  await clients.assertAlive('after the return');
+  await clients.open(unspread);
+  await clients.assertAlive('after new connections');
+  for (const host of others) await cordon(host, false);
 });

@@ -6,7 +6,10 @@
 
 #define SERVICE_PORT 80
 #define TUPLE_F_SERVICE 4
-/* The flags of an entry. They are the upper half of its fifth word. */
+/* How many seconds an entry lasts after the client's last packet. */
+#define SYN_LIFETIME 60
+#define LIFETIME 8000
+/* The flags of an entry. They are the upper half of its fifth word, and its expiry is the lower. */
 #define CLOSING (3ULL << 32)
 #define SEEN_NON_SYN (16ULL << 32)
 
@@ -37,7 +40,8 @@ int cilium(struct __sk_buff *skb) {
   }
   const __u64 *known = bpf_map_lookup_elem(table, key);
   if (known && !(packet.flags & TCP_SYN))
-    entry[4] |= known[4];
+    entry[4] |= known[4] & (SEEN_NON_SYN | CLOSING);
+  entry[4] |= bpf_ktime_get_ns() / 1000000000 + (packet.flags & TCP_SYN ? SYN_LIFETIME : LIFETIME);
   bpf_map_update_elem(table, key, entry, BPF_ANY);
   return TC_ACT_UNSPEC;
 }
