@@ -7,8 +7,11 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parse } from 'yaml';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
+import { decodeCommand, encodeCommand } from '../../../src/cluster/state/codec.ts';
+import type { Command } from '../../../src/cluster/state/command.ts';
 import { commandFormat, unreleased } from '../../../src/cluster/state/command-format.ts';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
+import { sampleSpec } from '../../samples/spec.ts';
 
 type Sample = readonly [format: number, spec: object];
 
@@ -30,10 +33,10 @@ function isWithin(path: string, field: string): boolean {
   return path === field || path.startsWith(`${field}.`) || path.startsWith(`${field}[`);
 }
 
-function formatOf(fields: object): number {
+function commandOf(fields: object): Command {
   const document = { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { vips: [], ...fields } };
   const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
-  return commandFormat({ type: 'set-spec', spec, expectedRevision: null });
+  return { type: 'set-spec', spec, expectedRevision: null };
 }
 
 /** The fields of the released formats, one per line. A release adds its new fields. */
@@ -77,5 +80,12 @@ test('every spec field has a format version', () => {
   assert.deepEqual(missing, [], advice);
   assert.deepEqual(new Set(frozen).difference(new Set(fields)), new Set());
   for (const [field, [format, spec]] of Object.entries(samples))
-    assert.equal(formatOf(spec), format, field);
+    assert.equal(commandFormat(commandOf(spec)), format, field);
+});
+
+test('every spec field survives the log', () => {
+  const specs = Object.values(samples).map(([, spec]) => spec);
+  const advice = 'add the missing field to proto/state.proto and to cluster/spec/codec.ts';
+  for (const command of [sampleSpec(NEWEST_RELEASED, '/files'), ...specs].map(commandOf))
+    assert.deepEqual(decodeCommand(encodeCommand(command)), command, advice);
 });
