@@ -8,7 +8,7 @@ export NODE_COMPILE_CACHE := $(CURDIR)/.cache/tests
 node := node_modules/.bin/node
 # The newest HAProxy and keepalived, from the group `peers` of packaging/setup.sh.
 with_peers := PATH=$(CURDIR)/.cache/peers/haproxy/path:$(CURDIR)/.cache/peers/keepalived/path:$$PATH
-runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES))
+runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--lanes=$(LANES)) $(if $(SHARD),--shard=$(SHARD))
 
 .PHONY: help format docs site ok test test-packages test-vm sim mutants fuzz conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-restart bench-ipvs bench-storage cleanup setup \
@@ -25,7 +25,7 @@ help:
 	@echo '  make format               format the code'
 	@echo '  make test                 what CI runs: the quick checks, the core labs and one Kubernetes cluster (root)'
 	@echo '  make test AREA=bgp        one area in full; CONTRIBUTING.md lists them (root)'
-	@echo '  make test-all             all areas but five; resumes after an interruption, unless FRESH=1 (root)'
+	@echo '  make test-all             all areas but five; resumes after an interruption, unless FRESH=1; SHARD=1/4 (root)'
 	@echo '  make test-extra           those five, likewise: scenarios, setup, versions, windows and vm (root)'
 	@echo '  make cleanup              remove what an interrupted lab left behind (root)'
 	@echo

@@ -1,4 +1,4 @@
-# Every test area, each on its own runner.
+# Every test area, divided over several runners by the recorded durations.
 name: test-all
 
 on:
@@ -10,34 +10,12 @@ permissions:
   contents: read
 
 jobs:
-  area:
+  shard:
     strategy:
       fail-fast: false
       matrix:
-        # The areas of test/suites.ts. A unit test compares the two lists.
-        area:
-          - unit
-          - sim
-          - conformance
-          - balancing
-          - bgp
-          - campaign
-          - failover
-          - harness
-          - host
-          - membership
-          - migration
-          - observability
-          - scenarios
-          - services
-          - storage
-          - vip
-          - kubernetes
-          - packages
-          - setup
-          - versions
-          - windows
-          - vm
+        target: [test-all, test-extra]
+        shard: [1/4, 2/4, 3/4, 4/4]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -46,7 +24,7 @@ jobs:
       # The set-up loads br_netfilter from the runner's modules.
       options: --privileged --init --cgroupns=host --volume /tmp --volume /lib/modules:/lib/modules:ro
     env:
-      AREA: ${{ matrix.area }}
+      SHARD: ${{ matrix.shard }}
       # The checkout belongs to the runner's user, and the tests run Git as root.
       GIT_CONFIG_COUNT: 1
       GIT_CONFIG_KEY_0: safe.directory
@@ -57,9 +35,8 @@ jobs:
           # The upgrade tests build earlier releases from history.
           fetch-depth: 0
           persist-credentials: false
-      - if: matrix.area == 'kubernetes'
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: make test
+      - run: make ${{ matrix.target }}

@@ -6,6 +6,7 @@
  *   --all          all but the extra areas; resumes an unfinished run, also of another commit
  *   --extra        the extra areas, likewise
  *   --fresh        with either: starts over
+ *   --shard=I/N    only the Ith of N parts of about equal duration
  *   --record       stores the durations of the steps that pass
  *   --lanes=N      runs at least N lab files at once
  */
@@ -14,7 +15,7 @@ import { parseArgs } from 'node:util';
 import { areas, core, extraAreas, type Suite } from '../suites.ts';
 import { commitOf, Journal } from './journal.ts';
 import { sideBySide } from './lanes.ts';
-import { FILES_AT_ONCE, type FileStep, planOf } from './plan.ts';
+import { FILES_AT_ONCE, type FileStep, planOf, shardOf } from './plan.ts';
 import { atIdlePriority, runCommand, runFile } from './steps.ts';
 import { Tally } from './tally.ts';
 
@@ -23,6 +24,7 @@ const flag = { type: 'boolean', default: false } as const;
 const { values: options } = parseArgs({
   options: {
     area: { type: 'string' },
+    shard: { type: 'string', default: '1/1' },
     lanes: { type: 'string' },
     all: flag,
     extra: flag,
@@ -48,8 +50,12 @@ function selectedSuites(): readonly Suite[] {
 const always = Number(options.lanes ?? FILES_AT_ONCE);
 if (!Number.isInteger(always) || always < 1) refuse('LANES must be a positive integer');
 const durations = JSON.parse(readFileSync(durationsFile, 'utf8')) as Record<string, number>;
-const plan = planOf(selectedSuites(), durations);
-const journalFile = `.cache/test-${options.extra ? 'extra' : 'all'}.json`;
+const [shard = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(options.shard)?.slice(1).map(Number) ?? [];
+if (shard < 1 || shard > shards) refuse('SHARD must be I/N, with I from 1 to N, such as 2/4');
+if (shards > 1 && options.record) refuse('RECORD would change the division; run it without SHARD');
+const plan = shardOf(planOf(selectedSuites(), durations), durations, shard, shards);
+const part = shards > 1 ? `-${shard}-of-${shards}` : '';
+const journalFile = `.cache/test-${options.extra ? 'extra' : 'all'}${part}.json`;
 const journal = options.all || options.extra ? new Journal(journalFile) : null;
 if (options.fresh) journal?.clear();
 const commit = commitOf('.');

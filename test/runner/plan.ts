@@ -70,10 +70,42 @@ export function planOf(suites: readonly Suite[], durations: Durations): Plan {
   };
 }
 
+/**
+ * The part of a plan that one of several machines runs. Each step, the slowest first, goes to the
+ * machine with the least work so far. All machines repeat the preparation.
+ *
+ * @param index from 1 to `count`
+ */
+export function shardOf(plan: Plan, durations: Durations, index: number, count: number): Plan {
+  const costs = (names: readonly string[], atOnce: number): (readonly [string, number])[] =>
+    names.map((name) => [name, (durations[name] ?? UNMEASURED_SECONDS) / atOnce]);
+  const shared = [...plan.background, ...plan.concurrent.map(({ name }) => name)];
+  const steps = [...costs(serialSteps(plan), 1), ...costs(shared, FILES_AT_ONCE)];
+  const loads = Array.from({ length: count }, () => 0);
+  const own = new Set<string>();
+  for (const [name, seconds] of steps.sort(([, a], [, b]) => b - a)) {
+    const least = Math.min(...loads);
+    const at = loads.indexOf(least);
+    loads[at] = least + seconds;
+    if (at === index - 1) own.add(name);
+  }
+  return {
+    preparation: plan.preparation,
+    gates: plan.gates.filter((line) => own.has(line)),
+    background: plan.background.filter((line) => own.has(line)),
+    concurrent: plan.concurrent.filter(({ name }) => own.has(name)),
+    exclusive: plan.exclusive.filter(({ name }) => own.has(name)),
+    last: plan.last.filter((line) => own.has(line)),
+  };
+}
+
+function serialSteps({ gates, exclusive, last }: Plan): readonly string[] {
+  return [...gates, ...exclusive.map(({ name }) => name), ...last];
+}
+
 /** The expected duration after setup. Background steps use only CPU time that is left over. */
 export function estimatedSeconds(plan: Plan, durations: Durations): number {
   const sum = (names: readonly string[]): number =>
     names.reduce((total, name) => total + defined(durations[name], `duration of ${name}`), 0);
-  const serial = [...plan.gates, ...plan.exclusive.map(({ name }) => name), ...plan.last];
-  return sum(serial) + sum(plan.concurrent.map(({ name }) => name)) / FILES_AT_ONCE;
+  return sum(serialSteps(plan)) + sum(plan.concurrent.map(({ name }) => name)) / FILES_AT_ONCE;
 }

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { parse } from 'yaml';
 import durations from '../../runner/durations.json' with { type: 'json' };
-import { estimatedSeconds, expand, planOf } from '../../runner/plan.ts';
+import { estimatedSeconds, expand, type Plan, planOf, shardOf } from '../../runner/plan.ts';
 import { areas, CORE_BUDGET_SECONDS, core } from '../../suites.ts';
 
 test('every test file belongs to exactly one area', () => {
@@ -15,12 +15,24 @@ test('every test file belongs to exactly one area', () => {
   assert.deepEqual(expand(globs).toSorted(), expand(['**/*']).toSorted());
 });
 
-test('the scheduled workflow runs every area', () => {
+test('the shards of the scheduled workflow run every step once, in about equal times', () => {
   const file = new URL('../../../.github/workflows/test-all.yaml', import.meta.url);
-  assert.deepEqual(
-    parse(readFileSync(file, 'utf8')).jobs.area.strategy.matrix.area,
-    Object.keys(areas),
-  );
+  const matrix = parse(readFileSync(file, 'utf8')).jobs.shard.strategy.matrix;
+  assert.deepEqual(matrix.target, ['test-all', 'test-extra']);
+  const whole = planOf(Object.values(areas), durations);
+  const shards = (matrix.shard as string[]).map((shard) => {
+    const [index = 0, count = 0] = shard.split('/').map(Number);
+    return shardOf(whole, durations, index, count);
+  });
+  const stepsOf = ({ gates, background, last, concurrent, exclusive }: Plan): readonly string[] => [
+    ...[gates, background, last].flat(),
+    ...[...concurrent, ...exclusive].map(({ name }) => name),
+  ];
+  assert.deepEqual(shards.flatMap(stepsOf).sort(), stepsOf(whole).toSorted());
+
+  const uneven = planOf([{ last: ['a', 'b', 'c'] }], {});
+  const lastOf = (index: number): unknown => shardOf(uneven, { a: 5, b: 9, c: 4 }, index, 2).last;
+  assert.deepEqual([lastOf(1), lastOf(2)], [['b'], ['a', 'c']]);
 });
 
 test('areas run their files in full', () => {
