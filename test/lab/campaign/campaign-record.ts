@@ -64,6 +64,7 @@ replies to any of these counts as a holder at that instant.
 
 In the results, *downtime* is the longest time in which no host replied. *Fenced after* is the time
 from a SIGSTOP or SIGKILL of the agent to its host's last reply, for the IPv4 or the IPv6 VIP.
+An *unfinished* run is one that timed out.
 
 The faults are repeated in several *settings*, which are listed under the results. The setting with
 Service VIPs has two pools of six VIPs each. The VIPs of the \`release\` pool count toward "two
