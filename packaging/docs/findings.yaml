@@ -191,8 +191,12 @@ kube-proxy-pod-range: >-
   Only if the verdict is HEALTHY. Otherwise, kube-proxy sends some clients of a `Local` Service to pods on other nodes, and those connections time out.
   With a routed VIP, with Cilium, or with `--no-avoid-dead-nodes`, the verdict stays HEALTHY, so check yourself whether clients in the pod range are served.
 service-pending: >-
-  Yes, unless someone is waiting for the new Service. It has never had an address, so no client has lost one. See
+  Yes, unless someone is waiting for the new address. A Service that has an address keeps it, so no client has lost one. See
   [`EXTERNAL-IP` stays pending](../guides/troubleshooting.md#external-ip-stays-pending).
+service-address-reserved: >-
+  Yes. The address is not served meanwhile, but the [wait](addresses.md#remembered-addresses) ends by itself.
+service-off-network: >-
+  No, unless it clears within seconds, or a router still brings the old network to the pool's link. See [Delete a pool](../guides/pools.md#delete-a-pool).
 service-address-lost: >-
   No. Clients that use the Service's former address no longer reach it.
 service-no-holder: >-

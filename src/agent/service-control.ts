@@ -82,11 +82,17 @@ export class ServiceControl {
     const [view, last] = [member.node.view(), this.#unserved];
     if (last?.state === view.state && (last.vips.length === 0 || view.atMs < last.at + REFRESH_MS))
       return last.vips;
-    const problems = member.serviceVips.problems();
+    const [problems, alarms] = [member.serviceVips.problems(), member.serviceVips.alarms()];
     // The list is computed as if there were a quorum. A leader whose lease has lapsed for a moment
     // still knows which member each VIP is assigned to, and should not report those VIPs as
     // unserved.
-    const vips = unservedVips({ view: { ...view, quorum: true }, local, problems, reports });
+    const vips = unservedVips({
+      view: { ...view, quorum: true },
+      local,
+      problems,
+      alarms,
+      reports,
+    });
     this.#unserved = { state: view.state, at: clock.now(), vips };
     return vips;
   }

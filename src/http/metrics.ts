@@ -103,7 +103,11 @@ export const METRICS: readonly Metric[] = [
   },
   perSpreadVip('spread_connections', 'Open TCP connections on this node', 'connections'),
   perSpreadVip('spread_connections_total', 'TCP connections on this node', 'totalConnections'),
-  findingCount('services_pending', 'Services that cannot get their first address', 'pending'),
+  findingCount(
+    'services_pending',
+    'Services that cannot get their first or requested address',
+    'pending',
+  ),
   findingCount('services_lost', 'Services that have lost their address', 'lost'),
   findingCount('resources_refused', 'AddressPools and BGPPeers that are refused', 'refused'),
   perPool('pool_addresses', 'Addresses that the pool can allocate automatically', 'size'),

@@ -51,6 +51,23 @@ export const serviceCodes = {
       'After an edit of a pool or of labels, Services keep addresses that it no longer offers.',
     remedy: anywhere('undo the edit, or renumber with `holdfast pool release {subject}`'),
   },
+  'service-off-network': {
+    severity: 'degraded',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning:
+      'A pool has moved to another network, and a Service still has an address of the old one.',
+    remedy: anywhere(
+      "undo the pool's edit, or let the Service have one of the pool's new addresses",
+    ),
+  },
+  'service-address-reserved': {
+    severity: 'degraded',
+    scope: 'cluster',
+    sharedBy: 'leader',
+    meaning: 'A Service waits for the address of a deleted Service of another namespace.',
+    remedy: anywhere('see `kubectl describe service`'),
+  },
   'resource-refused': {
     severity: 'degraded',
     scope: 'cluster',
@@ -133,7 +150,7 @@ export const serviceCodes = {
   'service-pending': {
     severity: 'advice',
     scope: 'cluster',
-    meaning: 'A Service cannot get its first address.',
+    meaning: 'A Service cannot get its first address, or the other one that it now requests.',
     remedy: anywhere('see `holdfast kubernetes status`'),
   },
   'service-address-lost': {

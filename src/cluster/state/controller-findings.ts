@@ -73,7 +73,7 @@ export interface VipServices {
 }
 
 export interface ControllerFindings {
-  /** Services that cannot get their first address. */
+  /** Services that cannot get their first address, or the other one that they now request. */
   readonly pending: FindingList;
   /** Services that had an address, and cannot get one now. */
   readonly lost: FindingList;

@@ -2,7 +2,7 @@
 
 export const MAX_FORMER_ADDRESSES = 4_096;
 /** How long a deleted Service's address is reserved for its namespace. */
-export const RESERVATION_MS = 10 * 60_000;
+export const RESERVATION_MS = 30_000;
 
 export interface FormerAddress {
   /** `namespace/name`. */
@@ -25,12 +25,13 @@ export interface FormerAddress {
 }
 
 /**
- * Whether the record's reservation is in force. The leader that made it may have had a clock that
- * was far ahead, so a reservation that ends implausibly late does not count.
+ * When the record's reservation ends; undefined if none is in force. A stored record may name a
+ * later end than `RESERVATION_MS` allows, and is then cut short. The leader that made the record
+ * may also have had a clock that was far ahead, so an implausibly late end does not count.
  */
-export function isReserved({ reservedUntilWallMs }: FormerAddress, wallNowMs: number): boolean {
-  const leftMs = (reservedUntilWallMs ?? wallNowMs) - wallNowMs;
-  return leftMs > 0 && leftMs <= 2 * RESERVATION_MS;
+export function reservationEnd(record: FormerAddress, wallNowMs: number): number | undefined {
+  const end = Math.min(record.reservedUntilWallMs ?? wallNowMs, record.atWallMs + RESERVATION_MS);
+  return end > wallNowMs && end <= wallNowMs + 2 * RESERVATION_MS ? end : undefined;
 }
 
 export interface FormerAddressChanges {

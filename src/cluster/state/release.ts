@@ -5,7 +5,7 @@
 import { canonicalIp } from '../../base/ip.ts';
 import { poolContains } from '../spec/pools.ts';
 import type { PoolSpec } from '../spec/spec.ts';
-import { type FormerAddress, isReserved } from './former-addresses.ts';
+import { type FormerAddress, reservationEnd } from './former-addresses.ts';
 import type { Allocation, ServiceState, SetAllocations } from './services.ts';
 
 export interface Release {
@@ -41,7 +41,7 @@ export function planRelease(
     else put.push({ ...vip, services });
   }
   const ended = formerAddresses
-    .filter((it) => isReserved(it, wallNowMs))
+    .filter((it) => reservationEnd(it, wallNowMs) !== undefined)
     .filter(({ address }) => (pool ? poolContains(pool, address) : address === single))
     .map(({ reservedUntilWallMs: _, ...record }) => record);
   const former = { put: [...ended, ...displaced], remove: [] };

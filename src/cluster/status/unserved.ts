@@ -2,7 +2,9 @@
  * The Service VIPs that `status` reports as failing, for the conditions and Events that the
  * leader's controller writes. Pure.
  */
-import type { Finding } from '../findings/finding.ts';
+import type { Alarm } from '../../base/alarm.ts';
+import { noSubnetText } from '../../base/interface-selector.ts';
+import { poolContains } from '../spec/pools.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { vipsWithServices } from '../state/vip-services.ts';
 import type { ClusterView } from '../view.ts';
@@ -12,8 +14,13 @@ import { holdings } from './service-holders.ts';
 
 /** VIPs that fail for the same reason. */
 export interface UnservedVips {
-  /** `refused`: no holder, because the members that could hold it have a problem with its pool. */
-  readonly state: 'no-holder' | 'refused' | 'not-forwarded';
+  /**
+   * - `refused`: no holder, because the members that could hold it have a problem with its pool.
+   * - `off-network`: a retained address whose holder reports `service-off-network`.
+   * - `retained`: any other retained address. It does not fail, but its holder's report may be on
+   *   the way, and only a list that is not empty is computed again without a change of the state.
+   */
+  readonly state: 'no-holder' | 'refused' | 'not-forwarded' | 'off-network' | 'retained';
   readonly reason: string;
   readonly addresses: readonly string[];
 }
@@ -23,10 +30,13 @@ export interface UnservedFacts {
   readonly local: Pick<LocalFacts, 'name' | 'isChartPod'>;
   /** What this host cannot hold. */
   readonly problems: NonNullable<LocalFacts['serviceVips']>['problems'];
+  /** This host's alarms about the Service VIPs that it holds. */
+  readonly alarms: readonly Alarm<string>[];
   readonly reports: NonNullable<StatusFacts['reports']>;
 }
 
-export function unservedVips({ view, local, problems, reports }: UnservedFacts): UnservedVips[] {
+export function unservedVips(facts: UnservedFacts): UnservedVips[] {
+  const { view, local, problems, alarms, reports } = facts;
   const { state, selfId, term } = view;
   const { allocations, assignments } = state.services ?? noServices;
   // Count this host as the holder of every VIP that is assigned to it, even before it has claimed
@@ -35,28 +45,39 @@ export function unservedVips({ view, local, problems, reports }: UnservedFacts):
     owner === selfId ? address : [],
   );
   const holdingOf = holdings({ view, local: { ...local, serviceVips: { held, problems } } });
-  const refusals = state.members.flatMap((member) =>
-    reports
-      .of(member, term)
-      .filter(({ code }) => code === 'cannot-hold-services')
-      .map((finding) => ({ id: member.id, finding })),
+  const reported = state.members.flatMap((member) =>
+    reports.of(member, term).map((finding) => ({ id: member.id, ...finding })),
   );
-  const concerns = ({ subject }: Pick<Finding, 'subject'>, vip: Allocation): boolean =>
-    [vip.address, vip.pool, '*'].includes(subject);
+  const refusals = [
+    ...problems.map((it) => ({ id: selfId, host: local.name, message: it.reason, ...it })),
+    ...reported.filter(({ code }) => code === 'cannot-hold-services'),
+  ];
+  const offNetwork = [...alarms, ...reported]
+    .filter(({ code }) => code === 'service-off-network')
+    .map(({ subject = '' }) => subject.split(' of '));
   const whyUnheld = (vip: Allocation, reason: string): Omit<UnservedVips, 'addresses'> => {
-    const own = isEligible(selfId, vip) && problems.find((it) => concerns(it, vip));
-    const other = refusals.find(({ id, finding }) => isEligible(id, vip) && concerns(finding, vip));
-    const { subject } = own || other?.finding || {};
-    const state = subject === vip.pool ? 'refused' : 'no-holder';
-    if (own) return { state, reason: `on ${local.name}: ${own.reason}` };
-    return { state, reason: other ? `on ${other.finding.host}: ${other.finding.message}` : reason };
+    const all = refusals.filter(
+      ({ id, subject }) => isEligible(id, vip) && [vip.address, vip.pool, '*'].includes(subject),
+    );
+    // A member that is not on the pool's link always refuses the pool, so the others know more.
+    const refusal =
+      all.find((it) => it.subject === vip.address || !it.message.includes(noSubnetText)) ?? all[0];
+    const state = refusal?.subject === vip.pool ? 'refused' : 'no-holder';
+    return { state, reason: refusal ? `on ${refusal.host}: ${refusal.message}` : reason };
+  };
+  const faultOf = (vip: Allocation): Omit<UnservedVips, 'addresses'> | null => {
+    const { state, reason, isMoving, risk } = holdingOf(vip);
+    const isOff = ([subnet = '', pool]: readonly string[]): boolean =>
+      pool === vip.pool && poolContains({ addresses: [subnet] }, vip.address);
+    if (vip.retainedFor && offNetwork.some(isOff)) return { state: 'off-network', reason: '' };
+    if (state === 'not-forwarded') return { state, reason };
+    if (state === 'unknown' && risk) return { state: 'no-holder', reason };
+    if (state === 'no-holder' && !isMoving) return whyUnheld(vip, reason);
+    return vip.retainedFor ? { state: 'retained', reason: '' } : null;
   };
   const all = [...allocations.values(), ...vipsWithServices(state)].flatMap((vip) => {
-    const { state, reason, isMoving, risk } = holdingOf(vip);
-    const { address } = vip;
-    if (state === 'not-forwarded') return [{ address, state, reason } as const];
-    if (state === 'unknown' && risk) return [{ address, state: 'no-holder', reason } as const];
-    return state === 'no-holder' && !isMoving ? [{ address, ...whyUnheld(vip, reason) }] : [];
+    const fault = faultOf(vip);
+    return fault === null ? [] : { address: vip.address, ...fault };
   });
   return [...Map.groupBy(all, (it) => `${it.state} ${it.reason}`).values()].flatMap((same) =>
     same.slice(0, 1).map(({ state, reason }) => ({

@@ -152,6 +152,7 @@ export class Kubernetes implements KubernetesOperations {
     | 'spread-not-applied'
     | 'other-load-balancer'
     | 'service-not-adopted'
+    | 'service-address-reserved'
     | 'service-ports-closed'
     | 'node-ambiguous'
   >[] {
@@ -175,6 +176,7 @@ export class Kubernetes implements KubernetesOperations {
       ...first('service-status-conflict', 'StatusConflict'),
       ...first('spread-not-applied', 'SpreadNotApplied'),
       ...first('service-not-adopted', 'AddressUnverified'),
+      ...first('service-address-reserved', 'AddressReserved'),
       ...this.#otherBalancerAlarms(),
       ...closedPorts
         .filter(() => this.#portFilters.isAnyOn())

@@ -76,11 +76,11 @@ export class AddressChoice {
 
   /**
    * Whether the address is retained although no client can reach it, as when the operator has just
-   * corrected a range that was in the wrong subnet. Its Service moves if there is another address.
+   * corrected a range or moved a pool. Its Service moves if there is another address.
    */
   #isUseless(address: string): boolean {
     const isUnusable = this.#input.unusable?.has(address) === true;
-    return isUnusable && this.#ledger.livePoolOf(address) === undefined;
+    return isUnusable && this.#ledger.livePoolOf(address) !== this.#ledger.poolOf(address);
   }
 
   /** An address that the Service had before and can have again, if there is one. */
@@ -165,11 +165,10 @@ export class AddressChoice {
         : leased;
     }
     if (remembered !== undefined) return remembered;
-    const reserved = pools
-      .flatMap((pool) => this.#cursorOf(pool, family).reserved.find(this.#isFree) ?? [])
-      .map((address) => this.#ledger.reservation(service, address, true) ?? address);
-    if (reserved[0] !== undefined)
-      return reserved.find((it) => typeof it === 'string') ?? reserved[0];
+    const [reserved] = pools.flatMap(
+      (it) => this.#cursorOf(it, family).reserved.find(this.#isFree) ?? [],
+    );
+    if (reserved !== undefined) return this.#ledger.reservation(service, reserved) ?? reserved;
     if (pools.length > 0) {
       const names = pools.map(({ name }) => name).join(', ');
       const why =
@@ -222,7 +221,7 @@ export class AddressChoice {
     }
     return cursor.reserved.find(
       (address) =>
-        this.#isFree(address) && !this.#ledger.isReservedForOthers(claim.service, address),
+        this.#isFree(address) && this.#ledger.reservation(claim.service, address) === null,
     );
   }
 

@@ -32,7 +32,7 @@ export interface AllocatorInput {
   readonly pools: readonly PoolSpec[];
   /** Addresses that are never handed out. */
   readonly reserved: ReadonlySet<string>;
-  /** The addresses that have no holder, because they are in none of the hosts' subnets. */
+  /** The addresses that are not on the network of their pool (retention.ts). */
   readonly unusable?: ReadonlySet<string>;
   /** The results of probing for other devices that use an address. If absent, all count as free. */
   readonly probes?: ProbeResults | undefined;
@@ -181,31 +181,19 @@ export class AddressLedger {
   }
 
   /**
-   * Whether the address is reserved for a deleted Service of another namespace. No reservation
-   * applies to the namespace that had a shared address first, to a Service whose status has the
-   * address, or to one that has leased it from a DHCP server.
+   * Why the Service must wait for an address that is reserved for a deleted Service of another
+   * namespace; null if it need not. No reservation applies to the namespace that had a shared
+   * address first, to a Service whose status has the address, or to one that has leased it from a
+   * DHCP server.
    */
-  isReservedForOthers({ namespace, ingress }: Service, address: string): boolean {
-    const records = this.#input.memory?.reservationsOf(address) ?? [];
-    if (records.length === 0 || ingress.includes(address)) return false;
-    const entitled = [...records.map(({ key }) => key), ...this.arrivalsAt(address).slice(0, 1)];
-    if (entitled.some((key) => namespaceOf(key) === namespace)) return false;
-    return !this.#input.pools.some((pool) => pool.dhcp && this.contains(pool, address));
-  }
-
-  /**
-   * Why the Service must wait for a reserved address; null if it need not.
-   *
-   * @param isBrief whether the brief wait applies (address-memory.ts)
-   */
-  reservation(
-    service: Service,
-    address: string,
-    isBrief: boolean = this.#users.has(address),
-  ): Problem | null {
-    if (!this.isReservedForOthers(service, address)) return null;
-    const endWallMs = this.#input.memory?.waitEndWallMs(address, isBrief);
-    return endWallMs === undefined ? null : reservedProblem(address, endWallMs);
+  reservation({ namespace, ingress }: Service, address: string): Problem | null {
+    const { memory, pools } = this.#input;
+    if (!memory?.reservationsOf(address).length || ingress.includes(address)) return null;
+    const deleted = memory.reservationsOf(address).map(({ key }) => key);
+    const entitled = [...deleted, ...this.arrivalsAt(address).slice(0, 1)];
+    if (entitled.some((key) => namespaceOf(key) === namespace)) return null;
+    if (pools.some((pool) => pool.dhcp && this.contains(pool, address))) return null;
+    return reservedProblem(address, memory.waitEndWallMs(address));
   }
 
   /** The keys of the Services that had the address before this run, the earliest first. */

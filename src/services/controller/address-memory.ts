@@ -5,11 +5,6 @@
  * Reinstalling a chart deletes its Service for a moment. If a Service of another namespace has
  * requested that address and is waiting, it would get the address and its clients. So the address
  * of a deleted Service is *reserved* for the Service's namespace for a while.
- *
- * Two kinds of Service wait only briefly, because they are rarely after that Service's clients. One
- * requests no address, and finds no other free one. Test runs that each have a namespace of their
- * own would otherwise use up a small pool. The other joins an address that live Services still
- * share, which its sharing key has always allowed it to do.
  */
 import { type IpFamily, ipFamily } from '../../base/ip.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
@@ -17,8 +12,8 @@ import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import {
   type FormerAddress,
   type FormerAddressChanges,
-  isReserved,
   RESERVATION_MS,
+  reservationEnd,
 } from '../../cluster/state/former-addresses.ts';
 import type { Allocation, ServiceUse } from '../../cluster/state/services.ts';
 import { isExternalUse } from './external-ips.ts';
@@ -31,29 +26,29 @@ import type { Service } from './service.ts';
  */
 const MOVE_BACK_WITHIN_MS = 24 * 3_600_000;
 
-/** The length of the brief wait. It still outlasts the reinstallation of a chart. */
-const BRIEF_RESERVATION_MS = 60_000;
-
 type Allocations = ReadonlyMap<string, Allocation>;
 
 /**
- * Returns a record of the former address for each Service that no longer exists, but whose address
- * is still allocated.
+ * Returns a record of the former address for each Service that Holdfast no longer serves, but whose
+ * address is still allocated. Only a deleted Service's address is reserved. If the Service still
+ * exists, its author has given the address up, for example by changing the Service's type.
  *
- * @param reserves whether to reserve these addresses
+ * @param reserves whether to reserve any address
  */
 export function departures(
   allocations: Allocations,
-  services: readonly ServiceUse[],
+  services: readonly Service[],
   atWallMs: number,
   reserves: boolean,
 ): FormerAddress[] {
-  const uids = new Set(services.map(({ uid }) => uid));
-  const reservation = reserves && { reservedUntilWallMs: atWallMs + RESERVATION_MS };
+  const byUid = new Map(services.map((it) => [it.uid, it]));
+  const reservationFor = (uid: string): Partial<FormerAddress> =>
+    reserves && !byUid.has(uid) ? { reservedUntilWallMs: atWallMs + RESERVATION_MS } : {};
   return [...allocations.values()].flatMap(({ address, services: users }) =>
     users
-      .filter((use) => !uids.has(use.uid) && !isExternalUse(use))
-      .map(({ key, uid }) => ({ key, uid, address, displacedBy: '', atWallMs, ...reservation })),
+      .filter((use) => !byUid.get(use.uid)?.isManaged && !isExternalUse(use))
+      .map(({ key, uid }) => ({ key, uid, address, displacedBy: '', atWallMs }))
+      .map((record) => ({ ...record, ...reservationFor(record.uid) })),
   );
 }
 
@@ -96,7 +91,7 @@ export class AddressMemory {
   constructor(records: readonly FormerAddress[] = [], wallNowMs = 0) {
     this.#byKey = Map.groupBy(records.toReversed(), ({ key }) => key);
     this.#wallNowMs = wallNowMs;
-    const reserved = records.filter((it) => isReserved(it, wallNowMs));
+    const reserved = records.filter((it) => reservationEnd(it, wallNowMs) !== undefined);
     this.#reservations = Map.groupBy(reserved, ({ address }) => address);
     for (const { address } of records) {
       this.#addresses.delete(address);
@@ -113,18 +108,15 @@ export class AddressMemory {
     return this.#reservations.get(address) ?? [];
   }
 
-  /** When the full or the brief wait for the address ends; undefined if it is over. */
-  waitEndWallMs(address: string, isBrief: boolean): number | undefined {
-    const ends = this.reservationsOf(address).map((it) => it.reservedUntilWallMs ?? 0);
-    const end = Math.max(...ends) - (isBrief ? RESERVATION_MS - BRIEF_RESERVATION_MS : 0);
-    return end > this.#wallNowMs ? end : undefined;
+  /** When the last reservation of the address ends. */
+  waitEndWallMs(address: string): number {
+    const ends = this.reservationsOf(address).map((it) => reservationEnd(it, this.#wallNowMs) ?? 0);
+    return Math.max(...ends);
   }
 
   /** When the next wait ends; undefined if there is none. */
   nextExpiryWallMs(): number | undefined {
-    const ends = [...this.#reservations.keys()].flatMap(
-      (address) => this.waitEndWallMs(address, true) ?? this.waitEndWallMs(address, false) ?? [],
-    );
+    const ends = [...this.#reservations.keys()].map((address) => this.waitEndWallMs(address));
     return ends.length > 0 ? Math.min(...ends) : undefined;
   }
 

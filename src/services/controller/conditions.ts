@@ -38,33 +38,26 @@ export interface Holders {
  * of names: the pools' for `Allocated`, and the holders' for `Announced`.
  */
 export function conditionsOf(outcome: Outcome, holders: Holders): Condition[] {
-  const { service, addresses, problem, isParked } = outcome;
+  const { service, addresses, problem, isParked, isUnmet } = outcome;
   if (service.isOtherClass) return otherClassConditions(service, holders);
   // A parked address is one that another tool announces, as before a migration to Holdfast or after
   // its rollback. If that tool wrote the Service's status, add no conditions to it.
   const isForeign = !service.wroteIngress || service.otherWriter !== undefined;
   if (!service.isManaged || (isParked && isForeign)) return [];
-  if (addresses.length === 0) {
-    if (service.isYielded) return [];
-    const { reason = 'Pending', message = 'waiting for an address' } = problem ?? {};
-    return [
-      unmet(allocated, reason, printable(message, MAX_MESSAGE_CHARS)),
-      unmet(announced, 'NoAddress', 'no address'),
-    ];
-  }
+  const { reason = 'Pending', message = 'waiting for an address' } = problem ?? {};
+  const refusal = unmet(allocated, reason, printable(message, MAX_MESSAGE_CHARS));
+  if (addresses.length === 0)
+    return service.isYielded ? [] : [refusal, unmet(announced, 'NoAddress', 'no address')];
   const pools = addresses.map((address) =>
     leaderAt(address, holders.config)
       ? controlPlanePool
       : (holders.allocations.get(address)?.pool ?? ''),
   );
-  if (isParked)
-    return [met(allocated, 'Pool', pools), unmet(announced, 'AssignOnly', 'another tool')];
+  const first = isUnmet ? refusal : met(allocated, 'Pool', pools);
+  if (isParked) return [first, unmet(announced, 'AssignOnly', 'another tool')];
   const each = addresses.map((address) => announcementOf(address, holders));
   const nodes = each.map(({ message }) => message);
-  return [
-    met(allocated, 'Pool', pools),
-    each.find(({ status }) => status === 'False') ?? met(announced, 'Holder', nodes),
-  ];
+  return [first, each.find(({ status }) => status === 'False') ?? met(announced, 'Holder', nodes)];
 }
 
 /**
@@ -104,7 +97,7 @@ export function faultAt(
   address: string,
   { unserved }: Pick<ControllerConfig, 'unserved'>,
 ): UnservedVips | undefined {
-  return unserved?.find(({ addresses }) => addresses.includes(address));
+  return unserved?.find(({ addresses, reason }) => reason !== '' && addresses.includes(address));
 }
 
 export function isAnnounced({ conditions = [], isOtherClass }: Outcome['service']): boolean {

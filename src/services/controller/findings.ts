@@ -36,16 +36,18 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
   const { before, memory, refused, allocations } = input;
   const pending: ControllerFinding[] = [];
   const lost: ControllerFinding[] = [];
-  for (const { service, addresses, problem } of input.outcomes) {
+  for (const { service, addresses, problem, isUnmet } of input.outcomes) {
     if (service.leftTo !== undefined && problem?.reason !== 'AddressInUse') continue;
     const missing = service.families.filter((it) => !addresses.map(ipFamily).includes(it));
-    if (missing.length === 0 || (addresses.length > 0 && !service.needsAllFamilies)) continue;
+    const isServed = missing.length === 0 || (addresses.length > 0 && !service.needsAllFamilies);
+    if (isServed && !isUnmet) continue;
     const wasListed = ({ first }: FindingList): ControllerFinding | undefined =>
       first.find(({ subject }) => subject === service.key);
     // A Service with neither an address nor a problem is waiting for an address to be probed. Keep
     // its previous finding until the probe has finished.
+    const kept = addresses.length > 0 ? `it still has ${addresses.join(' and ')}, as ` : '';
     const finding = problem
-      ? { subject: service.key, message: problem.message }
+      ? { subject: service.key, message: kept + problem.message }
       : (wasListed(before.lost) ?? wasListed(before.pending));
     if (finding === undefined) continue;
     const hadOne = missing.some(
@@ -53,8 +55,8 @@ export function findingsOf(input: FindingsInput): ControllerFindings {
         memory.of(service, family).some(({ uid }) => uid === service.uid) ||
         (service.wroteIngress && service.ingress.map(ipFamily).includes(family)),
     );
-    if ((hadOne && !service.isYielded) || wasListed(before.lost)) lost.push(finding);
-    else if (addresses.length === 0) pending.push(finding);
+    const isLost = (hadOne && !service.isYielded) || wasListed(before.lost);
+    (isLost && !isServed ? lost : pending).push(finding);
   }
   const unusable = [...input.reserved].filter((address) => !allocations.has(address));
   return {

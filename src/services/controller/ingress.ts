@@ -57,10 +57,13 @@ export function ownConditions(all: readonly V1Condition[] = []): Condition[] {
     .map(({ type, status, reason, message }) => ({ type, status, reason, message }));
 }
 
-/** Since when the conditions have said that Holdfast gave the Service an address. */
+/**
+ * Since when the conditions have said that Holdfast gave the Service an address. While a request
+ * for another address is not met, only `Announced` says so.
+ */
 export function allocatedSince(all: readonly V1Condition[] = []): number | undefined {
-  const met = all.find(
-    ({ type, status }) => type === conditionTypes.allocated && status === 'True',
+  const [met] = Object.values(conditionTypes).flatMap((own) =>
+    all.filter(({ type, status }) => type === own && status === 'True'),
   );
   return met && new Date(met.lastTransitionTime).getTime();
 }

@@ -44,6 +44,8 @@ export interface Outcome {
   readonly service: Service;
   readonly addresses: readonly string[];
   readonly problem: Problem | null;
+  /** `problem` keeps the Service from getting what it requests, and is not just a warning. */
+  readonly isUnmet?: boolean;
   /**
    * Whether the Service's pool has `interface: none`. Holdfast then does not announce the address,
    * although another tool may.
@@ -104,6 +106,8 @@ export function outcomeOf(
       (isParked ? null : (unheld ?? unused)) ??
       orphaned ??
       (isParked ? null : spreadProblem(service, own)),
+    // A Service with too many ports has its address, and a finding of its own.
+    ...(problem !== null && !service.excessPorts && { isUnmet: true }),
     ...(isParked && { isParked }),
     ...(skipped !== undefined && problem === null && { skipped }),
   };

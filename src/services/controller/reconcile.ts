@@ -1,6 +1,5 @@
 /** Compares Kubernetes with the replicated state and lists the changes to commit. Pure. */
 
-import { noSubnetText } from '../../base/interface-selector.ts';
 import { supports } from '../../cluster/features.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type {
@@ -30,6 +29,7 @@ import { placementFacts } from './placement-facts.ts';
 import type { NamespaceLabels } from './pool-choice.ts';
 import { planMappings } from './port-mappings.ts';
 import type { Change, ControllerConfig } from './protocol.ts';
+import { strandedAddresses } from './retention.ts';
 import type { Service } from './service.ts';
 import { finalizerWarnings, withServiceLb } from './service-lb.ts';
 import { withSpread } from './spread.ts';
@@ -152,10 +152,9 @@ function situationOf(
     ...[...config.members, ...discovery.apiServers].map(({ address }) => address),
     ...nodes.flatMap(({ addresses }) => addresses),
   ]);
-  const managed = marked.filter(({ isManaged }) => isManaged);
   const reserves = supports(config.format, 'address-ownership');
   const memory = new AddressMemory(
-    [...former, ...departures(allocations, managed, wallNowMs, reserves)],
+    [...former, ...departures(allocations, marked, wallNowMs, reserves)],
     wallNowMs,
   );
   const others = withOtherBalancers(marked, {
@@ -204,9 +203,7 @@ function planAddresses(situation: Situation): VipPlan {
       ),
       reserved,
       memory,
-      unusable: new Set(
-        config.unserved?.flatMap((it) => (it.reason.includes(noSubnetText) ? it.addresses : [])),
-      ),
+      unusable: strandedAddresses(config, allocations),
       recordsOwnership: supports(config.format, 'address-ownership'),
       membersWithEndpoint: ({ key }, address) => topology.membersWithEndpoint(key, address),
       isHealthChecked: ({ key }, address) => topology.hasReadyEndpoint(key, address),

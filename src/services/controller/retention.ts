@@ -8,13 +8,15 @@
  * selectors are edited, or if a namespace loses a label that the pool selects.
  *
  * An edit of a pool in the spec is different, because the operator has had to confirm it. And
- * an address that is in none of the hosts' subnets is retained only until there is another.
+ * an address that is not on its pool's network is retained only until there is another.
  */
+import { noSubnetText } from '../../base/interface-selector.ts';
 import { hashOf } from '../../base/rendezvous.ts';
 import { formatSelectors, matchesAny } from '../../cluster/spec/label-selector.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { needsHostRoute } from './pool-choice.ts';
+import type { ControllerConfig } from './protocol.ts';
 import type { Service } from './service.ts';
 
 /**
@@ -53,4 +55,23 @@ export function retains(
   if (owner === 'kubernetes') return true;
   // For a pool of the spec, the only unconfirmed cause is a change of the namespace's labels.
   return isInPool && hasSameAdmission && namespaceSelectors !== undefined;
+}
+
+/**
+ * The addresses that are not on the network of their pool. Either their holder says so, or no
+ * member has an interface for them. But if the members have none for the pool's present range
+ * either, or one of them is silent, the link or its only host may just be down for a moment.
+ */
+export function strandedAddresses(
+  { unserved = [], pools, deadNodes }: ControllerConfig,
+  allocations: ReadonlyMap<string, Allocation>,
+): ReadonlySet<string> {
+  const isOrphan = (address: string): boolean =>
+    pools.some(({ name, deleted }) => deleted && name === allocations.get(address)?.pool);
+  const stranded = unserved.flatMap(({ state, reason, addresses }) => {
+    if (state !== 'off-network' && !reason.includes(noSubnetText)) return [];
+    if (state !== 'refused') return addresses;
+    return deadNodes?.silent.length ? [] : addresses.filter(isOrphan);
+  });
+  return new Set(stranded);
 }

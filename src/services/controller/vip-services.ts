@@ -139,6 +139,7 @@ export function allocateWithVips(input: AllocatorInput, terms: VipTerms): VipPla
       service,
       addresses: service.families.flatMap((family) => all.filter((it) => ipFamily(it) === family)),
       problem: (isOptional ? null : outcome.problem) ?? (warning || null),
+      ...(isOptional && { isUnmet: false }),
       ...(vips.some(({ isParked }) => isParked) && { isParked: true }),
     };
   });

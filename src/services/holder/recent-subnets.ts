@@ -4,13 +4,15 @@
  * `netplan apply` and `nmcli con up` remove an interface's addresses for a moment. Most pools find
  * their interface by the subnet of such an address. Without this file, the host would drop the
  * pool's VIPs in that moment, and forget the connections that it forwards for them. So an address
- * that has vanished is treated as present for another 5 s.
+ * that has vanished is treated as present for another 5 s. Addresses can also vanish while their
+ * link is down. They then count for longer, so that no Service is renumbered for lack of a subnet.
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { isNear } from '../../vip/interface-choice.ts';
 import type { Link, LinkAddress } from '../../vip/ports.ts';
 
 const KEEP_MS: Millis = 5_000;
+const KEEP_WHILE_DOWN_MS: Millis = 5 * 60_000;
 
 export class RecentSubnets {
   readonly #clock: Clock;
@@ -30,21 +32,23 @@ export class RecentSubnets {
   }
 
   /**
-   * Returns the links with their recently vanished addresses put back. A link that has lost an
-   * address also keeps its default routes, which the kernel removes along with the address.
+   * Returns the links with their recently vanished addresses put back. A link that is up also
+   * keeps its default routes, which the kernel removes along with the address.
    */
   addTo(links: readonly Link[]): readonly Link[] {
     const now = this.#clock.now();
-    const deadlineOf = ({ address }: LinkAddress): Millis =>
-      this.#deadlines.get(address) ?? now + KEEP_MS;
     const deadlines = new Map<string, Millis>();
     const result = links.map((link): Link => {
       const before = this.#before.get(link.index);
-      if (before === undefined || !link.up) return link;
+      if (before === undefined) return link;
+      const latest = now + (link.up ? KEEP_MS : KEEP_WHILE_DOWN_MS);
+      const deadlineOf = ({ address }: LinkAddress): Millis =>
+        Math.min(this.#deadlines.get(address) ?? latest, latest);
       const kept = before.addresses.filter((it) => isLost(it, links) && now < deadlineOf(it));
       if (kept.length === 0) return link;
       for (const each of kept) deadlines.set(each.address, deadlineOf(each));
-      const defaultRouteOf = [...new Set([...before.defaultRouteOf, ...link.defaultRouteOf])];
+      const routes = link.up ? [...before.defaultRouteOf, ...link.defaultRouteOf] : [];
+      const defaultRouteOf = [...new Set(routes)];
       return { ...link, addresses: [...link.addresses, ...kept], defaultRouteOf };
     });
     this.#before = new Map(result.map((link) => [link.index, link]));

@@ -256,6 +256,7 @@ test('the addresses of Services', async (t) => {
   await step('a reinstalled Service gets its address back from a new leader', async () => {
     await remove('owner');
     await warns('guest', 'AddressReserved', /reserved until 2.*pool release 10.77.0.216/);
+    await status(/^DEGRADED[\s\S]*Service tenant\/guest: 10.77.0.216 is reserved/);
     await n1.must(['transfer', 'n2']);
     await api.createService('owner');
     await serves('owner', 216);
@@ -281,6 +282,35 @@ test('the addresses of Services', async (t) => {
     await n1.must(['pool', 'release', 'default', '--yes']);
     await serves('b', 208);
     await poolShows('default', /"reason":"Applied"/);
+  });
+
+  await step(
+    'a request for the address of a live Service is a condition and a finding',
+    async () => {
+      const conditions = async (): Promise<string> =>
+        JSON.stringify((await api.call<V1Service>('GET', path('b'))).status?.conditions);
+      const annotate = (address: string | null): Promise<unknown> =>
+        api.call('PATCH', path('b'), {
+          metadata: { annotations: { 'holdfast/addresses': address } },
+        });
+      await annotate(vip(207));
+      await shows(conditions, /Allocated","status":"False"[^}]*AddressConflict/);
+      await status(
+        /Service default\/b is pending: it still has 10.77.0.208, as 10.77.0.207 is used/,
+      );
+      await serves('b', 208);
+      await annotate(null);
+      await shows(conditions, /Allocated","status":"True"/);
+    },
+  );
+
+  await step('a Service of another namespace gets a fixed address after the wait', async () => {
+    await remove('later');
+    await request('successor', 207, SERVICE_PORT);
+    await status(/^DEGRADED[\s\S]*Service tenant\/successor: 10.77.0.207 is reserved/);
+    await tenantHas('successor', 207);
+    await shows(() => connects(207), /true/);
+    await status(/^HEALTHY/);
   });
 
   await step("a pool of a member's address has none free", async () => {

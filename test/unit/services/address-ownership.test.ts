@@ -2,15 +2,16 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import { defined } from '../../../src/base/assert.ts';
 import { poolContains } from '../../../src/cluster/spec/pools.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
+import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
+import { conditionsOf } from '../../../src/services/controller/conditions.ts';
 import type { Service } from '../../../src/services/controller/service.ts';
 import { poolStatus } from '../../../src/services/resources/status.ts';
-import { placeVip } from '../../../src/vip/interface-choice.ts';
 import { high, low, type Options, type Pools, service, World } from './address-world.ts';
 
-const MINUTE_MS = 60_000;
-const TEN_MINUTES_MS = 10 * MINUTE_MS;
+const WAIT_MS = 30_000;
 const vip = '10.0.0.1';
 const keyed = (key: string): Options => ({ annotations: { 'holdfast/sharing-key': key } });
 const owner = (options: Options = {}): Service => service('owner', { namespace: 'z', ...options });
@@ -48,10 +49,10 @@ test('a later Service cannot take the address by an edit, but keeps it if the fi
   assert.equal(world.settle([sharer]), '1');
 });
 
-test('a reinstalled Service keeps its place on a shared address, for ten minutes', () => {
+test('a reinstalled Service keeps its place on a shared address, while that is reserved', () => {
   for (const [awayMs, expected] of [
     [1_000, 'AddressConflict 1'],
-    [TEN_MINUTES_MS, '1 2'],
+    [WAIT_MS, '1 2'],
   ] as const) {
     const world = worldWith([owner(keyed('k'))], [sharer, owner(keyed('k'))], [sharer]);
     world.wallNowMs += awayMs;
@@ -64,19 +65,19 @@ test("another namespace's request waits while the owner is reinstalled", () => {
   const world = worldWith([owner()], [guest(), owner()]);
   assert.equal(world.settle([guest()]), 'AddressReserved');
   const message = world.last?.outcomes[0]?.problem?.message ?? '';
-  assert.match(message, /until 1970-01-01T00:10:00Z .*`holdfast pool release 10.0.0.1`/);
+  assert.match(message, /until 1970-01-01T00:00:30Z .*`holdfast pool release 10.0.0.1`/);
   assert.doesNotMatch(message, /owner/);
-  world.wallNowMs = TEN_MINUTES_MS - 1;
+  world.wallNowMs = WAIT_MS - 1;
   assert.equal(world.settle([guest()]), 'AddressReserved');
-  assert.equal(world.last?.repeatAtWallMs, TEN_MINUTES_MS);
+  assert.equal(world.last?.repeatAtWallMs, WAIT_MS);
   assert.equal(world.settle([guest(), owner({ uid: 'new' })]), 'AddressConflict 1');
   assert.equal(world.settle([guest(), owner({ uid: 'newer' })]), 'AddressConflict 1');
   assert.equal(world.last?.repeatAtWallMs, undefined);
 });
 
-test('the wait ends after ten minutes, with `pool release`, or if the clock was far ahead', () => {
+test('the wait ends after 30 s, with `pool release`, or if the clock was far ahead', () => {
   const ends: readonly ((world: World) => unknown)[] = [
-    (world) => Object.assign(world, { wallNowMs: TEN_MINUTES_MS }),
+    (world) => Object.assign(world, { wallNowMs: WAIT_MS }),
     (world) => Object.assign(world, { wallNowMs: -24 * 3_600_000 }),
     (world) => assert.deepEqual(world.release('low'), []),
     (world) => assert.deepEqual(world.release(vip), []),
@@ -96,6 +97,63 @@ test('the same namespace does not wait, nor does another for an address that was
   assert.equal(worldWith([owner()]).settle([guest(), moved]), '1 2');
 });
 
+test('an author gives an address up by changing the type or the class, or by opting out', () => {
+  const edits: readonly Options[] = [
+    { type: 'ClusterIP', externalIPs: ['192.0.2.1'] },
+    { loadBalancerClass: 'other' },
+    { annotations: { 'holdfast/ignore': 'true' } },
+  ];
+  for (const edit of edits) {
+    const world = worldWith([owner()]);
+    world.settle([owner(edit)]);
+    assert.match(world.settle([guest(), owner(edit)]), /^1/);
+  }
+});
+
+test('a reservation of ten minutes that 0.14.0 has stored ends after 30 s, for good', () => {
+  const after = (wallNowMs: number): string => {
+    const world = new World();
+    const record = { key: 'z/owner', uid: 'owner', address: vip, displacedBy: '', atWallMs: 0 };
+    world.state = {
+      ...world.state,
+      formerAddresses: [{ ...record, reservedUntilWallMs: 600_000 }],
+    };
+    world.wallNowMs = wallNowMs;
+    return world.settle([guest()]);
+  };
+  assert.deepEqual([WAIT_MS - 1, WAIT_MS, 599_000].map(after), ['AddressReserved', '1', '1']);
+});
+
+test('a request that is not met is a false condition and a finding, until it is met', () => {
+  const [taken, own] = ['10.0.0.1', '10.0.0.2'];
+  const requests: readonly (readonly [Options, string])[] = [
+    [{ annotations: { 'holdfast/addresses': taken } }, 'AddressConflict'],
+    [{ loadBalancerIP: taken }, 'AddressConflict'],
+    [{ loadBalancerIP: '10.9.9.9' }, 'AddressNotAllowed'],
+    [{ annotations: { 'holdfast/addresses': '10.0.0' } }, 'InvalidRequest'],
+    [{ annotations: { 'holdfast/pool': 'missing' } }, 'NoPool'],
+    [{ ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' }, 'NoPool'],
+  ];
+  const blue = service('blue');
+  const seen = (green: Options, pools: Pools = { low }): unknown[] => {
+    world.settle([blue, service('green', green)], pools);
+    const outcome = defined(world.last?.outcomes[1], 'an outcome');
+    const holders = { config: { members: [], pools: [] }, owners: new Map(), ...world.state };
+    const [allocated] = conditionsOf(outcome, holders);
+    const { pending, lost } = world.state.findings ?? noFindings;
+    return [...outcome.addresses, allocated?.status, allocated?.reason, pending.count, lost.count];
+  };
+  const world = worldWith([blue, service('green')]);
+  for (const [request, reason] of requests) {
+    assert.deepEqual(seen(request), [own, 'False', reason, 1, 0]);
+    assert.match(world.state.findings?.pending.first[0]?.message ?? '', /^it still has 10.0.0.2/);
+    assert.deepEqual(seen({}), [own, 'True', 'Pool', 0, 0]);
+  }
+  const preferring: Options = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'PreferDualStack' };
+  assert.deepEqual(seen(preferring), [own, 'True', 'Pool', 0, 0]);
+  assert.deepEqual(seen({ loadBalancerIP: own }, { low: high }), [own, 'True', 'Pool', 0, 0]);
+});
+
 test("a full pool's last address is reserved too", () => {
   const [world, pools] = [new World(), { low: { addresses: [vip] } }];
   const pending = service('pending');
@@ -105,32 +163,31 @@ test("a full pool's last address is reserved too", () => {
   assert.equal(world.settle([pending, renamed], pools), 'PoolExhausted 1');
 });
 
-test('test runs in namespaces of their own wait only a minute for a small pool', () => {
+test('test runs in namespaces of their own wait as long for a small pool', () => {
   const [world, pools] = [new World(), { low: { addresses: [vip] } }];
   const run = (namespace: string): string =>
     world.settle([service('web', { namespace, uid: namespace })], pools);
   assert.equal(run('run-1'), '1');
   assert.equal(run('run-2'), 'AddressReserved');
-  assert.match(world.last?.outcomes[0]?.problem?.message ?? '', /until 1970-01-01T00:01:00Z/);
-  assert.equal(world.last?.repeatAtWallMs, MINUTE_MS);
-  world.wallNowMs = MINUTE_MS;
+  assert.match(world.last?.outcomes[0]?.problem?.message ?? '', /until 1970-01-01T00:00:30Z/);
+  assert.equal(world.last?.repeatAtWallMs, WAIT_MS);
+  world.wallNowMs = WAIT_MS;
   assert.equal(run('run-2'), '1');
 });
 
 test('a reserved address is the last that another namespace gets', () => {
   const world = worldWith([owner()], []);
-  world.wallNowMs = MINUTE_MS;
   const pools = { low: { addresses: [vip], priority: 1 }, high };
   assert.equal(world.settle([service('new')], pools), '11');
 });
 
-test('a Service waits only a minute to join an address that others still share', () => {
+test('a Service waits as long to join an address that others still share', () => {
   const first = owner(keyed('k'));
   for (const request of [{}, { loadBalancerIP: vip }]) {
     const world = worldWith([first], [sharer, first], [first]);
     const third = service('third', { ...keyed('k'), port: 82, ...request });
     assert.equal(world.settle([third, first]), 'AddressReserved 1');
-    world.wallNowMs = MINUTE_MS;
+    world.wallNowMs = WAIT_MS;
     assert.equal(world.settle([third, first]), '1 1');
   }
 });
@@ -171,21 +228,6 @@ test('a retained address is named in the condition, and is given to no other Ser
   assert.match(conditions?.[0]?.message ?? '', /10.0.0.1 of z\/owner.*pool release low/);
   const moved = owner({ loadBalancerIP: '10.0.0.2' });
   assert.equal(world.settle([guest(), moved], narrowed), 'AddressNotAllowed 2');
-});
-
-test("a retained address outside the hosts' subnets is left once there is another", () => {
-  const after = (reason: string, pools: Pools): string => {
-    const world = worldWith([owner()]);
-    world.unserved = [{ state: 'no-holder', reason: `on n1: ${reason}`, addresses: [vip] }];
-    return world.settle([owner()], pools);
-  };
-  const placement = placeVip(vip, []);
-  assert.ok('refused' in placement);
-  assert.equal(after(placement.refused, { low: high }), '11');
-  assert.equal(after(placement.refused, { high }), '11');
-  assert.equal(after(placement.refused, {}), '1PoolDeleted');
-  assert.equal(after(placement.refused, { low, high }), '1');
-  assert.equal(after('interface eth0 is down', { low: high }), '1PoolChanged');
 });
 
 test('an author moves a Service by its request, its pool annotation or its labels', () => {
@@ -299,7 +341,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
   { weight: 3, arbitrary: fc.record({ remove: keys }) },
   { weight: 2, arbitrary: fc.record({ pools: poolEdits }) },
   fc.record({ label: fc.tuple(fc.constantFrom('a', 'b'), fc.constantFrom('gold', 'tin')) }),
-  fc.record({ waitMs: fc.constantFrom(1_000, MINUTE_MS, TEN_MINUTES_MS) }),
+  fc.record({ waitMs: fc.constantFrom(1_000, WAIT_MS - 1_000, WAIT_MS) }),
   fc.record({ release: fc.constantFrom('low', 'high', ...addresses) }),
 );
 
@@ -368,7 +410,7 @@ class History {
     const address = this.#held.get(remove ?? '');
     if (remove) this.#services.delete(remove);
     if (remove && address)
-      this.#deleted.push({ key: remove, address, untilMs: world.wallNowMs + TEN_MINUTES_MS });
+      this.#deleted.push({ key: remove, address, untilMs: world.wallNowMs + WAIT_MS });
     this.#deleted = this.#deleted.filter(({ untilMs }) => untilMs > world.wallNowMs);
     if (release === undefined) return [];
     this.#deleted = this.#deleted.filter((it) => it.address !== release && release.includes('.'));
@@ -392,11 +434,10 @@ class History {
       const isEntitled = entitled.some((it) => namespaceOf(it) === namespaceOf(key));
       // Once the owner is back, a Service with its sharing key may join it.
       const isOwnerBack = reserved.some((it) => this.#held.get(it.key) === address);
-      const isShared = [...this.#held].some(([other, it]) => other !== key && it === address);
-      const isBrief = isShared || !this.#services.get(key)?.requested.includes(address);
-      const earlyMs = isBrief ? TEN_MINUTES_MS - MINUTE_MS : 0;
-      const isOver = reserved.every(({ untilMs }) => untilMs - earlyMs <= this.#world.wallNowMs);
-      assert.ok(isOver || isEntitled || isOwnerBack, `${key} got the reserved ${address}`);
+      assert.ok(
+        reserved.length === 0 || isEntitled || isOwnerBack,
+        `${key} got the reserved ${address}`,
+      );
       const isTied = arrived.some(([other, it]) => other !== key && it === address);
       if (isTied || reserved.some((it) => it.key === key)) this.#mayBeFirst.add(key);
       else this.#mayBeFirst.delete(key);

@@ -84,6 +84,7 @@ export class World {
   /** If set, the next controller dies after this many commits, before it writes any status. */
   commitsBeforeCrash: number | undefined;
   unserved: ControllerConfig['unserved'];
+  deadNodes: ControllerConfig['deadNodes'];
   last: Reconciled | undefined;
   #ingress = new Map<string, readonly string[]>();
 
@@ -125,6 +126,7 @@ export class World {
         format,
         findings,
         unserved,
+        deadNodes: this.deadNodes,
       };
       const observed = { services, nodes: [], slices: [], former, namespaces, wallNowMs };
       this.last = reconcile(config, allocations, observed);

@@ -37,11 +37,27 @@ test('a lost address and its default route count for five seconds, each time', a
   }
 });
 
+test('a link that is down keeps its subnet for five minutes, but not its default route', async () => {
+  const clock = new ManualClock();
+  const recent = new RecentSubnets(clock, () => undefined);
+  const down = { ...bare, up: false };
+  const subnetsAfter = async (ms: number, link: Link): Promise<number | undefined> => {
+    await clock.advance(ms);
+    return recent.addTo([link])[0]?.addresses.length;
+  };
+  recent.addTo([eth0]);
+  assert.deepEqual(recent.addTo([down]), [{ ...down, addresses: eth0.addresses }]);
+  assert.equal(await subnetsAfter(60_000, bare), 1);
+  assert.equal(await subnetsAfter(5_000, bare), 0);
+  recent.addTo([eth0]);
+  recent.addTo([down]);
+  assert.equal(await subnetsAfter(5 * 60_000, down), 0);
+});
+
 const immediate: Readonly<Record<string, readonly [before: Link, ...after: Link[]]>> = {
   'an address that moves to a bridge': [eth0, bare, { ...eth0, index: 3, name: 'br0' }],
   'a new address in the same subnet': [eth0, linkWith('10.0.0.12')],
   'a new prefix length': [eth0, linkWith('10.0.0.11', 32)],
-  'a link that goes down': [eth0, { ...bare, up: false }],
   'a released /32': [linkWith('192.0.2.1', 32), bare],
 };
 for (const [change, [before, ...after]] of Object.entries(immediate)) {
