@@ -11,7 +11,7 @@ import { warmUp } from './agent/warm-up/warm-up.ts';
 import { beat } from './agent/watchdog.ts';
 import { assemble } from './agent/wiring/assemble.ts';
 import type { AgentDeps, Components } from './agent/wiring/components.ts';
-import { checkRules, followServiceVips } from './agent/wiring/rule-check.ts';
+import { checkRules } from './agent/wiring/rule-check.ts';
 import { sleep, systemClock, type Timer } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger } from './base/log.ts';
@@ -27,7 +27,6 @@ import { recorded } from './events/agent/recorded-log.ts';
 import { recordProgramIds } from './linux/bpf/program-ids.ts';
 import { paceTcxChanges } from './linux/bpf/tcx-pacing.ts';
 import { sweepBeforeAgent } from './linux/cleanup.ts';
-import { disableForwarding } from './linux/host/forwarding-sysctls.ts';
 import { rememberSettingsIn } from './linux/host/sysctls.ts';
 import { watchRules } from './linux/netlink/kernel-events.ts';
 import { rawNow } from './linux/process/clock.ts';
@@ -206,7 +205,6 @@ class Agent {
     c.standby.start();
     c.node.onView((view) => c.addresses.viewChanged(view));
     c.addresses.viewChanged(c.node.view());
-    followServiceVips(c);
     c.lb.start();
     c.node.onView((view) => c.unreachableMembers.viewChanged(view));
     c.monitors.start(version);
@@ -308,7 +306,6 @@ class Agent {
     // The fence is removed late, because removing it is slow. Until then it only blocks VIPs that
     // this host has already released, which does no harm.
     await attempt(log, 'fence', () => c.vips.stop());
-    await attempt(log, 'forwarding', disableForwarding);
     await attempt(log, 'standby', () => c.standby.stop());
     await attempt(log, 'http', () => c.http.stop());
     await attempt(log, 'hooks', () => c.hooks?.stop());

@@ -304,14 +304,15 @@ export class LbController {
   }
 
   /**
-   * Call when this host's firewall rules or routes have changed, which may have removed or broken a
-   * data path.
+   * Call when this host's firewall rules, routes or IP forwarding have changed, which may have
+   * removed or broken a data path.
    */
   hostChanged(): void {
     if (!this.#started) return;
+    const mayChangePaths = this.#deps.kernel.ipForwarding?.refresh() === true;
     this.#kernel.check();
     const home = this.#readHome();
-    if (sameMembers(home, this.#state.home)) return;
+    if (!mayChangePaths && sameMembers(home, this.#state.home)) return;
     this.#state.home = home;
     this.#requestReconcile();
   }

@@ -4,12 +4,14 @@
  */
 import { unreachable } from '../base/assert.ts';
 import { hostPort, ipFamily } from '../base/ip.ts';
-import type { DataPath, DesiredFrontend, Forwarder } from './ports.ts';
+import type { DataPath, DesiredFrontend, Forwarder, IpForwarding } from './ports.ts';
 
 /** The active data path, and why it was selected. */
 export interface ResolvedDataPath {
   readonly dataPath: DataPath;
   readonly reason: string;
+  /** The IP forwarding sysctl that is off, if the proxy was selected for that reason. */
+  readonly missingSysctl?: string;
 }
 
 type Asked = Pick<DesiredFrontend, 'dataPath' | 'scheduler'>;
@@ -26,7 +28,7 @@ export interface Trust {
 }
 
 /** Tells which kernel data paths this host can use. */
-export interface HostPaths {
+export interface HostPaths extends Partial<Pick<IpForwarding, 'missingSysctl'>> {
   /** Why this host has no such path, or null. */
   unavailable(kind: Kernel): string | null;
   /** Why no kernel path can be installed until the host is repaired, or null. */
@@ -86,8 +88,24 @@ export function resolveDataPath(frontend: DesiredFrontend, host: HostPaths): Res
   if (dataPath === 'relay') return relayed(frontend, host);
   const problem = host.unavailable(dataPath) ?? outOfReach(frontend);
   return problem === null
-    ? { dataPath, reason: 'as configured' }
+    ? (proxyForNat(frontend, host, dataPath) ?? { dataPath, reason: 'as configured' })
     : { dataPath: 'none', reason: `dataPath ${dataPath} cannot be used here: ${problem}` };
+}
+
+/**
+ * The proxy, if the frontend needs NAT to another host and this host would not forward the packets.
+ * IPVS needs no forwarding for a backend that replies directly to the client.
+ */
+function proxyForNat(
+  { address, backends }: DesiredFrontend,
+  host: HostPaths,
+  asked: DataPath,
+): ResolvedDataPath | null {
+  const translated = backends.filter(({ mode }) => mode === 'masquerade');
+  const missingSysctl = host.missingSysctl?.(address, translated) ?? null;
+  if (missingSysctl === null) return null;
+  const reason = `${asked}: NAT to another host needs IP forwarding, but ${missingSysctl} is 0`;
+  return { dataPath: 'proxy', reason, missingSysctl };
 }
 
 /**
@@ -111,8 +129,8 @@ function automatic(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath
   return unrelayed(rest, problem ?? `${relay?.reason}`);
 }
 
-function unrelayed({ dataPath, reason }: ResolvedDataPath, why: string): ResolvedDataPath {
-  return { dataPath, reason: `${reason}; relay not used: ${why}` };
+function unrelayed(path: ResolvedDataPath, why: string): ResolvedDataPath {
+  return { ...path, reason: `${path.reason}; relay not used: ${why}` };
 }
 
 /** Whether members may relay connections of `frontend` to this host. */
@@ -177,6 +195,8 @@ function frontendProblem(frontend: DesiredFrontend): string | null {
 function withoutRelay(frontend: DesiredFrontend, host: HostPaths): ResolvedDataPath {
   const choice = kernelChoice(frontend, host);
   if ('problem' in choice) return { dataPath: 'proxy', reason: `auto: ${choice.problem}` };
+  const proxy = proxyForNat(frontend, host, 'auto');
+  if (proxy !== null) return proxy;
   const { works, reason } = host.trust(frontend, choice.kind);
   return { dataPath: works ? choice.kind : 'proxy', reason: `auto: ${reason}` };
 }

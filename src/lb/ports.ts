@@ -173,6 +173,8 @@ export interface FrontendView {
   readonly dataPathTrouble?: string;
   /** The frontend should use `relay`, but this host has fallen back to another data path. */
   readonly relayFallback?: boolean;
+  /** The IP forwarding sysctl that is off, if the proxy serves for that reason. */
+  readonly missingSysctl?: string;
   /** True while a backend is up, but this host has no data path to it yet. */
   readonly dataPathPending?: boolean;
   /** `handshakes` is absent if the frontend cannot use the relay. */
@@ -499,4 +501,12 @@ export interface SelfTest<Other = never> {
   hasRoute?(address: string): boolean;
   /** Ends a test in progress. Nothing of it is left in the kernel once this has settled. */
   close(): Promise<void> | void;
+}
+
+/** Whether this host forwards the packets that NAT sends to another host. */
+export interface IpForwarding {
+  /** The sysctl that is off, although NAT from the VIP to these backends needs it; or null. */
+  missingSysctl(vip: string, backends: readonly { readonly address: string }[]): string | null;
+  /** Call when routes or sysctls have changed. Returns whether an answer may be different now. */
+  refresh(): boolean;
 }

@@ -43,7 +43,7 @@ const PENDING = 'connections are refused until the data path is installed';
 export function frontendView(state: FrontendState): FrontendView {
   const { frontend, report, preferred } = state;
   const { name, address, port } = frontend;
-  const { dataPath, reason } = state.path;
+  const { dataPath, reason, missingSysctl } = state.path;
   if (dataPath === 'none')
     return { name, address, port, dataPath, dataPathReason: reason, backends: [] };
   const problem = isKernel(dataPath) ? kernelProblem(state, dataPath) : proxyProblem(state);
@@ -57,6 +57,7 @@ export function frontendView(state: FrontendState): FrontendView {
     dataPath,
     dataPathReason: reasons.filter((each) => each !== null).join('; '),
     backends: frontend.backends.map((each, index) => backendView(state, each, index)),
+    ...(missingSysctl !== undefined && { missingSysctl }),
     ...(problem !== null && { dataPathTrouble: problem }),
     ...(problem === null && state.isPending && { dataPathPending: true }),
     ...((serving?.length ?? 0) > 1 && hasFallenBack(state) && { relayFallback: true }),

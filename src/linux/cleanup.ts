@@ -10,8 +10,8 @@ import { removeAvoidance } from './avoidance/host.ts';
 import { loadProgramIds } from './bpf/program-ids.ts';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
 import { removeGateways } from './gateway/gateway.ts';
-import { sweepForwarding } from './host/forwarding-sysctls.ts';
 import { abortStranded } from './host/local-clients.ts';
+import { sweepOldForwarding, undoOldForwarding } from './host/old-forwarding.ts';
 import { sysctlsInUse } from './host/shared-sysctls.ts';
 import { restoreSettings } from './host/sysctls.ts';
 import { notedUnmanaged, recordedUnmanaged } from './host/unmanaged-vips.ts';
@@ -67,7 +67,7 @@ export function sweep(options: SweepOptions = {}): string[] {
     // of the fence, so it stays if the fences do.
     ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
     ...removeForwarding(),
-    ...sweepForwarding(),
+    ...sweepOldForwarding(),
     ...removeAvoidance(),
     ...removeVirtualServers(),
   ];
@@ -117,7 +117,7 @@ export function sweepAfterAgent(dataDir: string): Swept {
 export function sweepBeforeAgent(): void {
   removeAvoidance();
   removeForwarding([SELF_TEST_TABLE]);
-  sweepForwarding();
+  undoOldForwarding();
   if (nftFault() === null) return;
   removeTables(['inet']);
   removeForwarding();

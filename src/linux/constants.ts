@@ -34,6 +34,7 @@ export const RTA_TABLE = 15;
 export const RTM_F_FIB_MATCH = 0x2000;
 export const RTM_GETROUTE = 26;
 export const RTN_UNICAST = 1;
+export const RTN_LOCAL = 2;
 export const RT_SCOPE_LINK = 253;
 export const RT_SCOPE_UNIVERSE = 0;
 

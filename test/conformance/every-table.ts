@@ -12,7 +12,6 @@ import { WeakHostRule } from '../../src/linux/nftables/arp-rule.ts';
 import { catchVips } from '../../src/linux/nftables/caught-vips.ts';
 import type { Layout } from '../../src/linux/nftables/fence-layout.ts';
 import { FenceTables } from '../../src/linux/nftables/fence-tables.ts';
-import { forwardFilterScript } from '../../src/linux/nftables/forward-filter.ts';
 import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { forwardTable } from '../../src/linux/nftables/forwarding-rules.ts';
 import { nft } from '../../src/linux/nftables/nft.ts';
@@ -114,13 +113,6 @@ async function writeBalancing(): Promise<void> {
     plans.map((plan) => ({ ...plan, allowedSources: plan.backends.map((it) => it.address) })),
   );
   await nft(selfTestRules(plans.flatMap(({ backends }) => backends)));
-  const filter = forwardFilterScript({
-    destinations: families.flatMap((family) => pair(family, 1)),
-    ipv4On: links,
-    ipv6Except: links,
-    bridges: [{ name: links[0], mac: '02:00:00:00:00:01' }],
-  });
-  await nft(filter?.text ?? '');
   await catchVips([{ port: 6443, vips: families.map((family) => ip(family, 1)) }]);
   const marked = plans.map((plan, at) => ({ plan, mark: at || null, targets: plan.backends }));
   for (const before of ['missing', 'unknown'] as const) {

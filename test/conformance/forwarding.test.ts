@@ -1,190 +1,156 @@
 /**
- * Forwarding on a host that is no router: Holdfast's own connections pass, nothing else does, and
- * another program's forwarding is not hindered. Needs root.
+ * IP forwarding on the real kernel: which sysctl NAT lacks, and the removal of what version 0.14.0
+ * has left. Needs root.
  */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import { afterEach, suite, test } from 'node:test';
-import { silentLogger } from '../../src/base/log.ts';
-import { sweep } from '../../src/linux/cleanup.ts';
-import {
-  admitServiceVips,
-  checkForwarding,
-  disableForwarding,
-  enableForwarding,
-  forwardsFor,
-} from '../../src/linux/host/forwarding-sysctls.ts';
-import { addNamespace, cable, enterFreshNamespace, inNamespace, run } from './netns.ts';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, beforeEach, suite, test } from 'node:test';
+import { atOnce } from '../../src/base/slices.ts';
+import { sweep, sweepBeforeAgent } from '../../src/linux/cleanup.ts';
+import { HostForwarding } from '../../src/linux/host/ip-forwarding.ts';
+import { changeSetting, rememberSettingsIn } from '../../src/linux/host/sysctls.ts';
+import { restoreWatchedTables } from '../../src/linux/nftables/watched-tables.ts';
+import { addNamespace, cable, enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();
-const [client, inner] = [addNamespace('client'), addNamespace('inner')];
-cable('lan', client, { v4: '10.78.0', v6: 'fd78' });
-cable('private', inner, { v4: '10.79.0', v6: 'fd79' });
-for (const [namespace, subnet] of [
-  [client, 78],
-  [inner, 79],
-] as const) {
-  inNamespace(namespace, () => {
-    run(`ip route add default via 10.${subnet}.0.1`);
-    run(`ip route add default via fd${subnet}::1`);
-  });
-}
+cable('lan', addNamespace('client'), { v4: '10.78.0', v6: 'fd78' });
+cable('back.7', addNamespace('backend'), { v4: '10.79.0', v6: 'fd79' });
+cable('other', addNamespace('other'), { v4: '10.80.0', v6: 'fd80' });
+const folder = mkdtempSync(join(tmpdir(), 'holdfast-forwarding-'));
+after(() => rmSync(folder, { recursive: true }));
+const ledger = join(folder, 'settings.json');
+rememberSettingsIn(ledger);
 
-const families = [
-  { family: 4, ip: 'ip', vip: '10.80.0.1', other: '10.80.0.2', target: '10.79.0.2' },
-  { family: 6, ip: 'ip6', vip: 'fd80::1', other: 'fd80::2', target: 'fd79::2' },
-] as const;
-const globals = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const;
+const set = (...settings: readonly string[]): string => run(`sysctl -qw ${settings.join(' ')}`);
+const get = (name: string): string => run(`sysctl -n ${name}`).trim();
+const settings = (): string => run('sysctl -a -r ^net[.]ipv[46].*([._]forward(ing)?|accept_ra)$');
 
-const settings = (): string => run('sysctl -a -r ^net[.]ipv[46].*[._]forward(ing)?$');
-const pristine = settings();
-
-function echoRequests(namespace: string): number {
-  const counters = inNamespace(namespace, () => run('nstat -asz IcmpInEchos Icmp6InEchos'));
-  return [...counters.matchAll(/Echos +(\d+)/g)].reduce((sum, [, count]) => sum + Number(count), 0);
-}
-
-/** Whether the client's ping gets a reply. It waits long only if a reply is expected. */
-function ping(address: string, seconds: number): boolean {
-  const args = ['-c', '1', '-i', '0.2', '-w', String(seconds), address];
-  return inNamespace(client, () => spawnSync('ping', args)).status === 0;
-}
-
-function assertPasses(address: string): void {
-  assert.ok(ping(address, 30), `no reply from ${address}`);
-}
-
-/** Counts at the target, because a packet that gets no reply has leaked all the same. */
-function assertBlocked(address: string): void {
-  const before = echoRequests(inner);
-  ping(address, 1);
-  assert.equal(echoRequests(inner), before, `a packet for ${address} was forwarded`);
-}
-
-afterEach(async () => {
-  await disableForwarding();
-  run('nft flush ruleset');
-  run(`sysctl -qw ${globals[4]}=0 ${globals[6]}=0`);
-});
-
-for (const { family, ip, vip, other, target } of families) {
-  const translate = (address: string): void => {
-    run(`nft add table ${ip} nat`);
-    run(`nft add chain ${ip} nat arriving { type nat hook prerouting priority 0 ; }`);
-    run(`nft add rule ${ip} nat arriving ${ip} daddr ${address} dnat to ${target}`);
-  };
-
-  suite(`IPv${family}`, () => {
-    test('only the translated connections to our addresses are forwarded', async () => {
-      translate(vip);
-      translate(other);
-      await enableForwarding([vip, target], silentLogger);
-
-      assertPasses(vip);
-      assertBlocked(target);
-      assertBlocked(other);
-      assert.equal(forwardsFor(family), 'holdfast');
-      assert.equal(run(`sysctl -n ${globals[4]}`), '0\n');
-    });
-
-    test('a Service VIP is forwarded for as long as it exists', async () => {
-      translate(other);
-      await enableForwarding([vip], silentLogger);
-      await admitServiceVips(() => [other], silentLogger);
-      assertPasses(other);
-      assertBlocked(target);
-
-      await admitServiceVips(() => [], silentLogger);
-      assertBlocked(other);
-    });
-
-    test('the filter goes when another program enables forwarding, and returns', async () => {
-      translate(vip);
-      await enableForwarding([vip], silentLogger);
-      run(`sysctl -qw ${globals[family]}=1`);
-      await checkForwarding(silentLogger);
-      assertPasses(target);
-      assert.equal(forwardsFor(family), 'all');
-      assert.doesNotMatch(run('nft list tables'), /holdfast/);
-
-      run(`sysctl -qw ${globals[family]}=0`);
-      await checkForwarding(silentLogger);
-      assertPasses(vip);
-      assertBlocked(target);
-    });
-
-    test('the filter is restored after a firewall reload', async () => {
-      await enableForwarding([vip], silentLogger);
-      run('nft flush ruleset');
-      await checkForwarding(silentLogger);
-      assertBlocked(target);
-    });
-
-    test('forwarding ends if the filter cannot be restored', async (t) => {
-      await enableForwarding([vip], silentLogger);
-      run('nft flush ruleset');
-      const { PATH } = process.env;
-      t.after(() => Object.assign(process.env, { PATH }));
-      process.env.PATH = '/nonexistent';
-      await assert.rejects(checkForwarding(silentLogger));
-      process.env.PATH = PATH;
-      assert.equal(settings(), pristine);
-    });
-
-    test('cleanup undoes what a killed agent has left', async () => {
-      await enableForwarding([vip], silentLogger);
-      assert.deepEqual(sweep(), ['nft table inet holdfast_transit']);
-      assert.equal(settings(), pristine);
-      assert.equal(forwardsFor(family), 'none');
-    });
-
-    test('cleanup keeps the forwarding that another program has enabled since', async () => {
-      await enableForwarding([vip], silentLogger);
-      run(`sysctl -qw ${globals[family]}=1`);
-      sweep();
-      assertPasses(target);
-    });
-  });
-}
-
-test('interfaces that forward IPv4 by their own setting go on doing so', async (t) => {
-  const set = (value: number): string =>
-    run(
-      `sysctl -qw net.ipv4.conf.lan.forwarding=${value} net.ipv4.conf.private.forwarding=${value}`,
-    );
-  t.after(() => set(0));
-  await enableForwarding(['10.80.0.1'], silentLogger);
-  set(1);
-  await checkForwarding(silentLogger);
-  assertPasses('10.79.0.2');
-  await disableForwarding();
-  assertPasses('10.79.0.2');
-});
-
-test('a saved copy of the filter is removed from a host that needs none', async () => {
-  run('nft add table inet holdfast_transit');
-  await checkForwarding(silentLogger);
-  assert.doesNotMatch(run('nft list tables'), /holdfast/);
-});
-
-test('a bridge with br_netfilter still switches frames, but routes none', async () => {
-  const guests = [addNamespace('guest1'), addNamespace('guest2')] as const;
-  run('ip link add br0 type bridge nf_call_iptables 1 nf_call_ip6tables 1');
-  for (const [at, guest] of guests.entries()) {
-    cable(`port${at}`, guest, { v4: `10.81.${at}`, v6: `fd81:${at}` });
-    run(`ip link set port${at} master br0`);
-    inNamespace(guest, () => {
-      run(`ip addr add 10.82.0.${at + 2}/24 dev eth0`);
-      run(`ip addr add fd82::${at + 2}/64 dev eth0 nodad`);
-    });
+beforeEach(() => {
+  rmSync(ledger, { force: true });
+  for (const value of [1, 0]) {
+    set(`net.ipv4.ip_forward=${value}`, `net.ipv6.conf.all.forwarding=${value}`);
   }
-  run('ip addr add 10.82.0.1/24 dev br0');
-  run('ip link set br0 up');
-  await enableForwarding(['10.80.0.1', 'fd80::1'], silentLogger);
+});
 
-  inNamespace(guests[0], () => {
-    for (const address of ['10.82.0.3', 'fd82::3']) run(`ping -c 1 -w 30 ${address}`);
-    run('ip route add 10.82.0.3/32 via 10.82.0.1');
-    assert.throws(() => run('ping -c 1 -w 1 10.82.0.3'));
+for (const { sysctl, vip, own, remote } of [
+  { sysctl: 'net.ipv4.ip_forward', vip: '10.78.0.9', own: '10.79.0.1', remote: '10.79.0.2' },
+  { sysctl: 'net.ipv6.conf.all.forwarding', vip: 'fd78::9', own: 'fd79::1', remote: 'fd79::2' },
+]) {
+  test(`only a backend on another host needs ${sysctl}, whose changes are noticed`, () => {
+    const host = new HostForwarding();
+    const both = [{ address: own }, { address: remote }];
+    assert.equal(host.missingSysctl(vip, [{ address: own }]), null);
+    assert.equal(host.missingSysctl(vip, both), sysctl);
+
+    set(`${sysctl}=1`);
+    assert.equal(host.refresh(), true);
+    assert.equal(host.missingSysctl(vip, both), null);
+    assert.equal(host.refresh(), false);
+
+    set(`${sysctl}=0`);
+    assert.equal(host.refresh(), true);
+    assert.equal(host.missingSysctl(vip, both), sysctl);
+  });
+}
+
+test('IPv4 forwarding must be on for the interfaces of the VIP and the backends', () => {
+  const host = new HostForwarding();
+  const missing = (): string | null => host.missingSysctl('10.78.0.9', [{ address: '10.79.0.2' }]);
+  set('net.ipv4.ip_forward=1');
+  assert.equal(missing(), null);
+  set('net.ipv4.conf.other.forwarding=0');
+  assert.deepEqual([host.refresh(), missing()], [false, null]);
+  for (const name of ['net.ipv4.conf.back/7.forwarding', 'net.ipv4.conf.lan.forwarding']) {
+    set(`${name}=0`);
+    assert.deepEqual([host.refresh(), missing()], [true, name]);
+  }
+});
+
+test('redirects are stopped only toward the backends, on a host that forwards', () => {
+  const backend = { name: 'b', address: '10.79.0.2', port: 80, weight: 1 };
+  const redirectsAfterwards = (): readonly string[] => {
+    atOnce(
+      new HostForwarding().stopRedirects([{ backends: [{ ...backend, mode: 'masquerade' }] }]),
+    );
+    return ['all', 'back/7', 'other'].map((link) => get(`net.ipv4.conf.${link}.send_redirects`));
+  };
+  assert.deepEqual(redirectsAfterwards(), ['1', '1', '1']);
+  set('net.ipv4.ip_forward=1');
+  assert.deepEqual(redirectsAfterwards(), ['0', '0', '1']);
+});
+
+suite('after a killed agent of 0.14.0', () => {
+  const links = ['default', 'lo', 'lan', 'back.7', 'other'];
+  const acceptRa = (link: string): string => get(`net/ipv6/conf/${link}/accept_ra`);
+
+  function leaveAsKilled(): void {
+    run('nft add table inet holdfast_transit');
+    for (const link of links.filter((each) => acceptRa(each) === '1')) {
+      changeSetting(`net/ipv6/conf/${link}/accept_ra`, '2');
+    }
+    const own = links.map((link) => `net/ipv6/conf/${link}/forwarding`);
+    const before = own.map((name) => `${name}=${get(name)}`);
+    set('net.ipv6.conf.all.forwarding=7443', ...before, 'net.ipv4.conf.lan.forwarding=7443');
+  }
+
+  test("the next agent leaves only the administrator's settings", (t) => {
+    set('net.ipv4.conf.other.forwarding=1', 'net.ipv6.conf.other.forwarding=1');
+    set('net.ipv6.conf.lan.accept_ra=2');
+    t.after(() => set('net.ipv6.conf.lan.accept_ra=1'));
+    const pristine = settings();
+    leaveAsKilled();
+    sweepBeforeAgent();
+    assert.equal(settings(), pristine);
+    assert.equal(run('nft list tables'), '');
+
+    set('net.ipv6.conf.other.accept_ra=2');
+    t.after(() => set('net.ipv6.conf.other.accept_ra=1'));
+    sweepBeforeAgent();
+    assert.equal(acceptRa('other'), '2', 'a later change is not taken for the old one');
+  });
+
+  test('cleanup turns its forwarding off', () => {
+    leaveAsKilled();
+    assert.deepEqual(sweep(), ['nft table inet holdfast_transit']);
+    assert.doesNotMatch(settings(), /7443/);
+    sweepBeforeAgent();
+  });
+
+  test("a CNI's forwarding stays, and so does accept_ra=2 where the host needs it", (t) => {
+    leaveAsKilled();
+    set('net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1');
+    run('ip route add default via fd78::2 proto ra');
+    run('ip addr add fd81::1/64 dev other nodad valid_lft 600 preferred_lft 600');
+    run('ip link add pod type veth peer name pod-peer');
+    t.after(() => run('ip link del pod'));
+    assert.equal(acceptRa('pod'), '2');
+
+    sweepBeforeAgent();
+
+    const values = Object.fromEntries([...links, 'pod'].map((link) => [link, acceptRa(link)]));
+    assert.deepEqual(values, {
+      default: '1',
+      lo: '1',
+      lan: '2',
+      'back.7': '1',
+      other: '2',
+      pod: '1',
+    });
+    for (const name of [
+      'ipv4.ip_forward',
+      'ipv4.conf.lan.forwarding',
+      'ipv6.conf.all.forwarding',
+    ]) {
+      assert.equal(get(`net.${name}`), '1');
+    }
+  });
+
+  test('its table is removed again after a saved ruleset was loaded', async () => {
+    sweepBeforeAgent();
+    run('nft add table inet holdfast_transit');
+    await restoreWatchedTables();
+    assert.equal(run('nft list tables'), '');
   });
 });

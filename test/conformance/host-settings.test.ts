@@ -8,9 +8,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, beforeEach, test } from 'node:test';
-import { silentLogger } from '../../src/base/log.ts';
 import { sweepHost } from '../../src/linux/cleanup.ts';
-import { enableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import {
   changeSetting,
   readSetting,
@@ -27,7 +25,7 @@ const file = join(folder, 'settings.json');
 rememberSettingsIn(file);
 
 const announce = 'net/ipv4/conf/all/arp_announce';
-const vips = ['10.1.0.1', 'fd01::1'];
+const redirects = 'net/ipv4/conf/eth1/send_redirects';
 const forward = 'net/ipv4/ip_forward';
 /** A hardened host, one of whose links forwards all the same. */
 const before: Readonly<Record<string, string>> = {
@@ -35,7 +33,7 @@ const before: Readonly<Record<string, string>> = {
   'net/ipv4/conf/all/accept_redirects': '0',
   'net/ipv4/conf/eth0/forwarding': '1',
   'net/ipv4/conf/eth1/forwarding': '0',
-  'net/ipv4/conf/eth1/send_redirects': '1',
+  [redirects]: '1',
   'net/ipv6/conf/all/forwarding': '0',
   'net/ipv6/conf/eth1/accept_ra': '1',
   [announce]: '1',
@@ -50,10 +48,9 @@ beforeEach(() => {
   for (const [name, value] of Object.entries(before)) set(name, value);
 });
 
-test('the settings that forwarding needs are restored', async () => {
-  await enableForwarding(vips, silentLogger);
+test('the changed settings are restored', () => {
+  changeSetting(redirects, '0');
   changeSetting(announce, '2');
-  assert.notEqual(readSetting('net/ipv4/conf/eth1/forwarding'), '0');
 
   const { restored, failed } = sweepHost({ hostSettings: file, cache: null });
 
@@ -104,13 +101,14 @@ for (const [program, table] of [
   ['kube-proxy', 'kube-proxy'],
   ['Docker or a CNI', 'nat'],
 ]) {
-  test(`forwarding stays on if ${program} has started since`, async (t) => {
-    await enableForwarding(vips, silentLogger);
-    // Version 0.13.0 has left such a record.
+  test(`forwarding stays on if ${program} has started since`, (t) => {
+    changeSetting(redirects, '0');
+    // Version 0.13.0 has left such records.
+    changeSetting('net/ipv6/conf/eth1/accept_ra', '2');
     changeSetting(forward, '1');
     set('net/ipv6/conf/all/forwarding', '1');
     changeSetting(announce, '2');
-    const expected = { ...present(), [announce]: '1', 'net/ipv4/conf/eth1/send_redirects': '1' };
+    const expected = { ...present(), [announce]: '1', [redirects]: '1' };
     run(`nft add table ip ${table}`);
     t.after(() => run('nft flush ruleset'));
 

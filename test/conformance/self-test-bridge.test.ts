@@ -10,12 +10,20 @@ import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { createSelfTest } from '../../src/linux/packets/self-test.ts';
-import { addNamespace, cable, enterFreshNamespace, inNamespace, run } from './netns.ts';
+import {
+  addNamespace,
+  cable,
+  enterFreshNamespace,
+  forwardPackets,
+  inNamespace,
+  run,
+} from './netns.ts';
 
 const PORT = 6443;
 const way = { kind: 'nftables', port: PORT } as const;
 
 enterFreshNamespace();
+forwardPackets();
 const peer = addNamespace('backend');
 
 test('a bridge is reported only if its frames pass through netfilter', async (context) => {

@@ -8,18 +8,25 @@ import { createServer } from 'node:net';
 import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
-import { disableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { createSelfTest, SELF_TEST_TABLE } from '../../src/linux/packets/self-test.ts';
 import { SELF_TEST_DEVICE } from '../../src/linux/packets/self-test-device.ts';
-import { addNamespace, cable, enterFreshNamespace, inNamespace, run } from './netns.ts';
+import {
+  addNamespace,
+  cable,
+  enterFreshNamespace,
+  forwardPackets,
+  inNamespace,
+  run,
+} from './netns.ts';
 
 const PORT = 6443;
 const CLOSED_PORT = 6444;
 const BACKENDS = ['10.78.0.2', 'fd78::2'];
 
 enterFreshNamespace();
+forwardPackets();
 const peer = addNamespace('backend');
 cable('eth0', peer, { v4: '10.78.0', v6: 'fd78' });
 const selfTest = createSelfTest({
@@ -42,7 +49,6 @@ before(async () => {
 after(async () => {
   server.close();
   await selfTest.close();
-  await disableForwarding();
   assert.equal(run('nft list tables').trim(), '');
 });
 
@@ -190,7 +196,7 @@ test('watchRules() reports rules, routes and forwarding, except our rules', asyn
   // Each interface sends its own event for these, so the count is not checked.
   for (const name of ['net.ipv4.ip_forward', 'net.ipv6.conf.all.forwarding']) {
     heard = Promise.withResolvers();
-    run(`sysctl -qw ${name}=1`);
+    run(`sysctl -qw ${name}=0`);
     await heard.promise;
   }
 });

@@ -5,10 +5,8 @@
 import assert from 'node:assert/strict';
 import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
-import { silentLogger } from '../../src/base/log.ts';
 import { prng } from '../../src/base/prng.ts';
 import type { SelfTest } from '../../src/lb/ports.ts';
-import { disableForwarding, enableForwarding } from '../../src/linux/host/forwarding-sysctls.ts';
 import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { querySocket, rulesetNumber } from '../../src/linux/nftables/nft.ts';
@@ -30,15 +28,12 @@ const forwarder = createIpvsForwarder();
 
 before(() => {
   scene = createScene();
-  // The backends' replies must pass the filter of a host that forwards only for Holdfast.
-  run('sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0');
   // It belongs to the namespace in which it is made.
   selfTest = createSelfTest({ clock: systemClock(), random: prng(5), virtualServers: forwarder });
 });
 after(async () => {
   await selfTest.close();
   await forwarder.clear();
-  await disableForwarding();
   scene.close();
   assert.equal(`${run('ipvsadm -Sn')}${run('nft list tables')}`.trim(), '');
 });
@@ -68,7 +63,6 @@ for (const net of nets) {
     const ask = async (): Promise<string> => (await scene.ask('client', net)).split(' ')[0] ?? '';
 
     before(async () => {
-      await enableForwarding([net.vip], silentLogger);
       await forwarder.set([scene.plan(net, [scene.backend(net, 'b2')])]);
     });
 

@@ -19,6 +19,7 @@ import type { DesiredFrontend } from '../../lb/ports.ts';
 import { createHealthCheckHost } from '../../lb/worker/health-check-worker.ts';
 import { workerCount } from '../../lb/worker/pool.ts';
 import type { Relayed } from '../../linux/fence/host-fence.ts';
+import { HostForwarding } from '../../linux/host/ip-forwarding.ts';
 import { hasListener } from '../../linux/host/tcp-sockets.ts';
 import { createSourceFilter } from '../../linux/nftables/source-filter.ts';
 import { createSelfTest } from '../../linux/packets/self-test.ts';
@@ -116,17 +117,19 @@ function kernelDeps(c: Components): KernelDeps {
   const { clock, log } = c.deps;
   const { random } = c;
   const { gate } = c.guards;
-  const virtualServers = createTableForwarder('ipvs', clock, log);
+  const ipForwarding = new HostForwarding();
+  const virtualServers = createTableForwarder('ipvs', clock, ipForwarding);
   const relay = new RelayForwarder({
     log,
     slots: slotsOf,
-    rules: createTableForwarder('relay', clock, log),
+    rules: createTableForwarder('relay', clock, ipForwarding),
     orders: ordersOf,
     cells: 'problem' in gate ? gate : gate.cells,
     carries: (vip) => c.vips.carried().some(({ address }) => address === vip),
   });
   return {
-    forwarders: [relay, createTableForwarder('forward', clock, log), virtualServers],
+    forwarders: [relay, createTableForwarder('forward', clock, ipForwarding), virtualServers],
+    ipForwarding,
     relaySelfTest: createRelaySelfTest({
       clock,
       random,
@@ -142,7 +145,6 @@ function kernelDeps(c: Components): KernelDeps {
     formerlyRelayed: c.relayed.vips,
     selfTest: createSelfTest({
       clock,
-      log,
       random,
       virtualServers,
       vipLinks: () => c.vips.placed().flatMap((vip) => vip.interface ?? []),

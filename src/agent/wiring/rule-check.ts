@@ -3,9 +3,6 @@
  * change may have loaded a saved ruleset, which contains outdated copies of our tables.
  */
 import { describeError, OperatingError } from '../../base/errors.ts';
-import { vipsWithServices } from '../../cluster/state/vip-services.ts';
-import type { ClusterView } from '../../cluster/view.ts';
-import { admitServiceVips, checkForwarding } from '../../linux/host/forwarding-sysctls.ts';
 import { tableExists } from '../../linux/nftables/nft.ts';
 import { currentRuleset } from '../../linux/nftables/nft-monitor.ts';
 import { restoreWatchedTables } from '../../linux/nftables/watched-tables.ts';
@@ -14,24 +11,6 @@ import type { Components } from './components.ts';
 export function checkRules(c: Components): void {
   c.lb.hostChanged();
   replaceSavedTables(c);
-}
-
-/** Keeps the Service VIPs up to date in the filter of a host that forwards only for Holdfast. */
-export function followServiceVips({ node, deps: { log } }: Components): void {
-  let known: ClusterView['state']['services'];
-  const follow = ({ state }: ClusterView): void => {
-    if (state.services === known) return;
-    known = state.services;
-    const list = (): string[] => [
-      ...(state.services?.allocations.keys() ?? []),
-      ...vipsWithServices(state).map(({ address }) => address),
-    ];
-    admitServiceVips(list, log).catch((error: unknown) =>
-      log.warn('agent.cleanup-failed', { why: describeError(error) }),
-    );
-  };
-  node.onView(follow);
-  follow(node.view());
 }
 
 /**
@@ -58,8 +37,6 @@ function replaceSavedTables(c: Components): boolean {
     c.deps.log.warn('agent.cleanup-failed', { why: describeError(error) });
   // A witness writes no tables, and may lack the privilege to list them.
   if (c.deps.config.role === 'witness') return false;
-  // This is needed even if nft is broken, because the host must not forward without its filter.
-  checkForwarding(c.deps.log).catch(warn);
   if (c.nft.fault !== null) return false;
   restoreWatchedTables().catch(warn);
   try {

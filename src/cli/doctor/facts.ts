@@ -5,7 +5,6 @@
 import type { CiliumReport } from '../../cluster/cilium-report.ts';
 import type { GuardStatus, StatusDocument } from '../../cluster/status/document.ts';
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
-import type { ForwardsFor } from '../../linux/host/forwarding-sysctls.ts';
 import type { BaseChain } from '../../linux/host/inspection.ts';
 
 /**
@@ -63,8 +62,8 @@ export interface DoctorFacts extends AgentFacts {
   readonly sharedLan?: string | undefined;
   /** Whether this host's kubelet chooses its node IP by itself, and chooses an IPv6 address. */
   readonly kubeletPicksIpv6?: boolean;
-  readonly ipForward: ForwardsFor;
-  readonly ip6Forward: ForwardsFor;
+  readonly ipForward: boolean;
+  readonly ip6Forward: boolean;
   readonly ports: readonly PortFacts[];
   readonly peers: readonly PeerFacts[];
   readonly clockSynchronized: Found<boolean>;

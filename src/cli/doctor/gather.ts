@@ -23,7 +23,6 @@ import { PROBED_GUARDS, probeGuards } from '../../linux/fence/guard-probe.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
 import { bridgeBeforePods } from '../../linux/host/bridge-filter.ts';
 import { savedTables } from '../../linux/host/firewall-files.ts';
-import { forwardsFor } from '../../linux/host/forwarding-sysctls.ts';
 import {
   clockSynchronized,
   conntrackUsage,
@@ -36,6 +35,8 @@ import {
   running,
   sysctl,
 } from '../../linux/host/inspection.ts';
+import { FORWARDING } from '../../linux/host/ip-forwarding.ts';
+import { settingOf } from '../../linux/host/sysctls.ts';
 import { hasKubeIpvsDevice } from '../../linux/ipvs/kube-proxy.ts';
 import { createAddressTable } from '../../linux/netlink/address-table.ts';
 import { ruleSources } from '../../linux/netlink/routing-rules.ts';
@@ -158,8 +159,8 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     ...(await kubeIpvsArp()),
     podBridge: bridgeBeforePods((document?.members ?? []).map(({ address }) => hostOf(address))),
     kubeletPicksIpv6: kubeletPicksIpv6(host.links),
-    ipForward: forwardsFor(4),
-    ip6Forward: forwardsFor(6),
+    ipForward: settingOf(FORWARDING[4]) !== '0',
+    ip6Forward: ![null, '0'].includes(settingOf(FORWARDING[6])),
     ports: ports(document, config),
     peers,
     clockSynchronized: clockSynchronized(),

@@ -1,6 +1,7 @@
 /** Evaluates the facts about this node's cluster membership and network. Pure. */
 
-import { ipFamily } from '../../base/ip.ts';
+import { type IpFamily, ipFamily } from '../../base/ip.ts';
+import { abridged } from '../../base/words.ts';
 import { unlessRolledBack } from '../../cluster/findings/definition.ts';
 import type { FrontendStatus } from '../../cluster/status/document.ts';
 import { YEAR_AHEAD_MS } from '../../cluster/status/expiry.ts';
@@ -250,33 +251,36 @@ function sysctls(facts: DoctorFacts): readonly Check[] {
   const frontends = known(facts.status)?.frontends ?? [];
   const routed = frontends.filter(({ dataPath }) => ['nftables', 'ipvs'].includes(dataPath));
   return [
-    forwarding('ip-forward', facts.ipForward, routed.filter(isV4), 'net.ipv4.ip_forward'),
-    forwarding(
-      'ip6-forward',
-      facts.ip6Forward,
-      routed.filter((frontend) => !isV4(frontend)),
-      'net.ipv6.conf.all.forwarding',
-    ),
+    forwarding(facts, 4),
+    forwarding(facts, 6),
     ...conntrackChecks(facts.conntrack, routed.length > 0),
   ];
 }
 
-function isV4({ address }: { readonly address: string }): boolean {
-  return !address.includes(':');
-}
-
-function forwarding(
-  what: string,
-  forwardsFor: DoctorFacts['ipForward'],
-  routed: readonly { readonly name: string }[],
-  sysctl: string,
-): Check {
-  const name = `sysctl-${what}`;
-  if (forwardsFor === 'all') return ok(name, `${sysctl} is on`);
-  if (forwardsFor === 'holdfast') return ok(name, "only Holdfast's own packets are forwarded");
-  if (routed.length === 0) return ok(name, `${sysctl} is off, and nothing needs it`);
-  const names = routed.map((frontend) => frontend.name).join(', ');
-  return fail(name, `${sysctl} is off, and ${names} needs it`, "see the agent's log for the cause");
+function forwarding(facts: DoctorFacts, family: IpFamily): Check {
+  const [name, sysctl, isOn] =
+    family === 4
+      ? ['sysctl-ip-forward', 'net.ipv4.ip_forward', facts.ipForward]
+      : ['sysctl-ip6-forward', 'net.ipv6.conf.all.forwarding', facts.ip6Forward];
+  const status = known(facts.status);
+  const isOfFamily = ({ address }: { readonly address: string }): boolean =>
+    ipFamily(address) === family;
+  const proxied = (status?.frontends ?? []).filter((it) => it.missingSysctl && isOfFamily(it));
+  const missing = proxied[0]?.missingSysctl;
+  if (missing !== undefined) {
+    return warn(
+      name,
+      `${missing} is 0, so the slower proxy serves ${abridged(proxied.map((it) => it.name))}`,
+      `set dataPath: proxy to accept this, or set ${missing}=1 in /etc/sysctl.d, with a firewall ` +
+        'rule that keeps this host from becoming a router (see the guide "Load balancing")',
+    );
+  }
+  if (isOn) return ok(name, `${sysctl} is on`);
+  if (status?.services?.proxy === 'ready' && status.services.vips.some(isOfFamily)) {
+    const message = `${sysctl} is 0, so this node cannot forward the clients of Services to pods`;
+    return warn(name, message, `set ${sysctl}=1 in /etc/sysctl.d, as Kubernetes requires`);
+  }
+  return ok(name, `${sysctl} is off, and nothing needs it`);
 }
 
 function conntrackChecks(conntrack: DoctorFacts['conntrack'], isUsed: boolean): readonly Check[] {

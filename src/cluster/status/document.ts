@@ -154,6 +154,8 @@ export interface FrontendStatus {
   readonly dataPathTrouble?: string;
   /** The frontend should use `relay`, but this host has fallen back to another data path. */
   readonly relayFallback?: boolean;
+  /** The IP forwarding sysctl that is off on this host, if the proxy serves for that reason. */
+  readonly missingSysctl?: string;
   /** True while a backend is up, but this host has no data path to it yet. */
   readonly dataPathPending?: boolean;
   readonly backends: readonly {

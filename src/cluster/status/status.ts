@@ -236,6 +236,7 @@ function frontendStatus(
     dataPathReason: here?.dataPathReason ?? 'not active on this host',
     ...(here?.dataPathTrouble !== undefined && { dataPathTrouble: here.dataPathTrouble }),
     ...(here?.relayFallback === true && { relayFallback: true }),
+    ...(here?.missingSysctl !== undefined && { missingSysctl: here.missingSysctl }),
     ...(here?.dataPathPending === true && { dataPathPending: true }),
     backends: (here?.backends ?? []).map(({ sinceWallMs, ...backend }) =>
       Object.assign(backend, { since: format(sinceWallMs) }),

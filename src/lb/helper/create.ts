@@ -1,8 +1,9 @@
 /** Wires up the forwarder of one nftables table, or of IPVS and its table. */
 
 import type { Clock } from '../../base/clock.ts';
-import type { Logger } from '../../base/log.ts';
-import { enableForwarding } from '../../linux/host/forwarding-sysctls.ts';
+import { ipFamily } from '../../base/ip.ts';
+import { inSlices } from '../../base/slices.ts';
+import type { HostForwarding } from '../../linux/host/ip-forwarding.ts';
 import { createIpvsForwarder } from '../../linux/ipvs/forwarder.ts';
 import { IPVS_TABLE } from '../../linux/ipvs/rules.ts';
 import { turnOnSettings } from '../../linux/ipvs/settings.ts';
@@ -25,7 +26,7 @@ const TABLES: Readonly<Record<TableName, string>> = {
 export function createTableForwarder(
   table: TableName,
   clock: Clock,
-  log: Logger,
+  host: HostForwarding,
 ): OffloadedForwarder {
   const forwarder: OffloadedForwarder = new OffloadedForwarder({
     clock,
@@ -36,8 +37,8 @@ export function createTableForwarder(
         : new NftForwarder(slotsOf, table === 'relay' ? relayTable : undefined),
     helpers: processHost(entryPath('nftables')),
     prepareHost: async (plans) => {
-      const vips = plans.map(({ address }) => address);
-      await enableForwarding(vips, log);
+      const ipv4 = plans.filter(({ address }) => ipFamily(address) === 4);
+      await inSlices(clock, host.stopRedirects(ipv4));
       if (table === 'ipvs' && plans.length > 0) turnOnSettings();
     },
     onPlans: (plans) => {

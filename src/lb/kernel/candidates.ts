@@ -4,17 +4,23 @@ import type { DataPath, DesiredFrontend, Forwarder } from '../ports.ts';
 import type { BackendReport, FrontendReport } from '../worker/protocol.ts';
 import type { Candidate, Target } from './self-tests.ts';
 
-/** The kernel paths that `auto` might select, or the configured one. */
+/**
+ * The kernel paths that `auto` might select, or the configured one. The self-test of `nftables` and
+ * `ipvs` uses NAT for every backend, so it is left out on a host that does not forward.
+ */
 export function pathsToTest(
   frontend: DesiredFrontend,
   active: DataPath,
   host: HostPaths,
 ): readonly Forwarder['kind'][] {
-  if (frontend.dataPath !== 'auto') return isKernel(active) ? [active] : [];
+  const forwards = (): boolean => host.missingSysctl?.(frontend.address, frontend.backends) == null;
+  if (frontend.dataPath !== 'auto') {
+    return isKernel(active) && (active === 'relay' || forwards()) ? [active] : [];
+  }
   const canRelay = mayRelay(frontend, host);
   if (canRelay && host.trust(frontend, 'relay').works) return ['relay'];
   const choice = kernelChoice(frontend, host);
-  const rest = active === 'none' || 'problem' in choice ? [] : [choice.kind];
+  const rest = active === 'none' || 'problem' in choice || !forwards() ? [] : [choice.kind];
   return canRelay ? ['relay', ...rest] : rest;
 }
 

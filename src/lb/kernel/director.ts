@@ -35,6 +35,8 @@ export class KernelDirector {
   readonly #relayedPorts = new Map<string, Set<number>>();
   /** The backends whose established connections have been ended. */
   readonly #resetBackends = new Set<string>();
+  /** By frontend, the NAT path that is still installed although IP forwarding was turned off. */
+  readonly #stranded = new Map<string, Forwarder['kind']>();
 
   constructor(deps: KernelDirectorDeps) {
     this.#deps = deps;
@@ -122,6 +124,7 @@ export class KernelDirector {
       yield;
       const report = state.reports.get(name);
       const kind = this.#kindOf(name);
+      this.#resetStranded(frontend);
       const plan = planOf(frontend, report, this.#planBefore(frontend));
       // The holder may relay connections to this host, whichever path this host uses itself.
       const relayed = relay.plan(frontend, { plan, report, leads: kind === 'relay', home });
@@ -166,6 +169,24 @@ export class KernelDirector {
   #planBefore(frontend: DesiredFrontend): ForwardPlan | undefined {
     const before = this.#plans.get(frontend.name);
     return before ?? (mayRelay(frontend, this.#deps.kernel) ? planOfAll(frontend) : undefined);
+  }
+
+  /**
+   * When IP forwarding is turned off, the connections that NAT has sent to other hosts hang, and
+   * their conntrack entries keep them from the proxy. They are ended once the NAT rules are gone,
+   * because until then the rules would create new entries.
+   */
+  #resetStranded(frontend: DesiredFrontend): void {
+    const { state, kernel } = this.#deps;
+    const { name, address, backends } = frontend;
+    const [former, installed] = [this.#stranded.get(name), kernel.installed(name)];
+    this.#stranded.delete(name);
+    if (state.paths.get(name)?.missingSysctl === undefined || installed === 'relay') return;
+    if (installed !== null) this.#stranded.set(name, installed);
+    if (installed !== null || former === undefined) return;
+    const plan = planOfAll(frontend);
+    const remote = backends.filter((each) => kernel.missingSysctl(address, [each]) !== null);
+    for (const backend of remote) kernel.resetBackend(former, plan, backend);
   }
 
   #severVanished(kind: Forwarder['kind'], plan: ForwardPlan): void {

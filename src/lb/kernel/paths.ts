@@ -15,6 +15,7 @@ import type {
   ForwardPlan,
   HandshakeSource,
   Handshakes,
+  IpForwarding,
   ReturnProbe,
   SelfTest,
   SourceFilter,
@@ -27,6 +28,7 @@ import { type Candidate, SelfTests, type Target } from './self-tests.ts';
 export interface KernelDeps {
   readonly forwarders: readonly Forwarder[];
   readonly selfTest: SelfTest;
+  readonly ipForwarding?: IpForwarding;
   /** Why the program nft, which all kernel paths need, does not work now; or null. */
   readonly nftFault?: () => string | null;
   /**
@@ -135,6 +137,10 @@ export class KernelPaths implements HostPaths {
 
   nftFault(): string | null {
     return this.#deps.nftFault?.() ?? null;
+  }
+
+  missingSysctl(...nat: Parameters<IpForwarding['missingSysctl']>): string | null {
+    return this.#deps.ipForwarding?.missingSysctl(...nat) ?? null;
   }
 
   unavailable(kind: Kind): string | null {

@@ -8,7 +8,7 @@
 import { readFileSync } from 'node:fs';
 import { type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import { optionalText } from '../../base/optional-files.ts';
-import { listLinks, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
+import { linkAt, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 
 const ANY = '0.0.0.0';
@@ -23,8 +23,8 @@ export function bridgeInTheWay(socket: NetlinkSocket, backend: string): string |
   const bytes = parseIp(backend);
   if (family === null || bytes === null) return null;
   const route = routeTo(socket, bytes, null);
-  const link = listLinks(socket).find(({ index }) => index === route?.index);
-  if (link === undefined || link.bridge === null) return null;
+  const link = route && linkAt(socket, route.index);
+  if (link === null || link.bridge === null) return null;
   if (!link.bridge.filtered.includes(family) && !isSet(family)) return null;
   return (
     `${link.name} passes bridged frames through the firewall (${SETTING[family]}) and ` +

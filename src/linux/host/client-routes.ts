@@ -44,7 +44,7 @@ const ROUTES_MAX = 64;
 const BACKENDS_PER_TURN = 16;
 
 /** An arbitrary client that matches only the default route: a documentation address. */
-const ARBITRARY_CLIENT = { 4: '192.0.2.1', 6: '2001:db8::1' } as const;
+export const ARBITRARY_CLIENT = { 4: '192.0.2.1', 6: '2001:db8::1' } as const;
 
 /**
  * Why some client of `vip` would get no reply from one of `backends`, or null.

@@ -4,7 +4,7 @@
  * drops oversized frames without an ICMP error: handshakes succeed and large requests hang.
  */
 import { parseIp } from '../../base/ip.ts';
-import { listLinks, routeTo } from '../netlink/rtnetlink.ts';
+import { linkAt, routeTo } from '../netlink/rtnetlink.ts';
 import type { NetlinkSocket } from '../netlink/socket.ts';
 
 const TCP_IPV4_HEADER_BYTES = 40;
@@ -22,7 +22,7 @@ export function mtuMismatch(socket: NetlinkSocket, backend: string, mss = 0): st
   // Only a backend on this host's own link is compared. A backend behind a router is on another
   // link, which may have a larger MTU.
   if (address === null || route === null || route.gateway !== null) return null;
-  const link = listLinks(socket).find(({ index }) => index === route.index);
+  const link = linkAt(socket, route.index);
   const mtu = mss + (address.length === 4 ? TCP_IPV4_HEADER_BYTES : TCP_IPV6_HEADER_BYTES);
   if (link?.mtu == null || mtu <= link.mtu) return null;
   return (

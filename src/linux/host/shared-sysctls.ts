@@ -9,8 +9,8 @@ import { tableExists } from '../nftables/nft.ts';
 
 /**
  * The sysctls that a forwarding host relies on. They include `accept_ra`, because with the value 1
- * such a host ignores router advertisements and would lose its default route. Only version 0.13.0
- * and earlier have recorded the others.
+ * such a host ignores router advertisements and would lose its default route. Only earlier
+ * versions have recorded these sysctls.
  */
 const ofForwarding = /\/(?:ip_forward|forwarding|accept_ra|accept_redirects)$/;
 const ofIpvsMode = /\/(?:vs\/\w+|all\/arp_announce)$/;

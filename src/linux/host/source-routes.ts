@@ -10,6 +10,7 @@
 
 import { closeSync } from 'node:fs';
 import { ipBytes } from '../../base/ip.ts';
+import { RTN_LOCAL } from '../constants.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -28,7 +29,6 @@ const RTA_PREFSRC = 7;
 const RT_TABLE_LOCAL = 255;
 const RTPROT_STATIC = 4;
 const RT_SCOPE_HOST = 254;
-const RTN_LOCAL = 2;
 
 export class SourceRoutes {
   readonly #fd = createTunDevice(SOURCE_DEVICE);

@@ -86,7 +86,7 @@ export function changeSetting(name: string, value: string): void {
 }
 
 /**
- * Sets the sysctl `name` without a record, for a caller that undoes the change itself.
+ * Sets the sysctl `name` without a record.
  *
  * @throws OperatingError `sysctl-refused`
  */
@@ -156,6 +156,22 @@ export function restoreSettings(
   }
   rmSync(path, { force: true });
   return { restored, failed, ...(inUse.length > 0 && { inUse }) };
+}
+
+/** The names of the sysctls in this process's ledger. */
+export function recordedSettings(): readonly string[] {
+  return file === null ? [] : Object.keys(readLedger(file)?.settings ?? {});
+}
+
+/** Undoes one change to these sysctls now, as {@link restoreSettings} would, and forgets them. */
+export function revertSettings(names: readonly string[], { set, was }: Changed): void {
+  if (file === null) return;
+  const settings = { ...readLedger(file)?.settings };
+  for (const name of names) {
+    if (settingOf(name) === set && !isWanted(name, set)) writeSetting(name, was);
+    delete settings[name];
+  }
+  write(file, settings);
 }
 
 /** Records in the ledger that the sysctl `name` changes from `now` to `set`. */
@@ -228,6 +244,7 @@ function isWanted(name: string, value: string): boolean {
   });
 }
 
-function dotted(name: string): string {
-  return name.replaceAll('/', '.');
+/** The notation of sysctl(8), in which the dot in an interface's name becomes a slash. */
+export function dotted(name: string): string {
+  return name.replace(/[./]/g, (separator) => (separator === '/' ? '.' : '/'));
 }

@@ -144,6 +144,20 @@ export function listLinks(socket: NetlinkSocket): LinkRow[] {
   return rows;
 }
 
+/** Reads one link, which is far cheaper than listing those of many pods. Null if it is gone. */
+export function linkAt(socket: NetlinkSocket, index: number): LinkRow | null {
+  if (index === 0) return null;
+  // struct ifinfomsg
+  const payload = Buffer.alloc(16);
+  payload.writeInt32LE(index, 4);
+  let row: LinkRow | null = null;
+  unless([Errno.ENODEV], () => {
+    const answer = socket.ask({ type: RTM_GETLINK, payload, what: 'read a link' });
+    row = answer ? decodeLink(answer.payload) : null;
+  });
+  return row;
+}
+
 /** Decodes RTM_NEWLINK: struct ifinfomsg and attributes. Null if it is truncated. */
 export function decodeLink(bytes: Buffer): LinkRow | null {
   if (bytes.length < 16) return null;

@@ -46,7 +46,7 @@ import { transitTest } from './transit.ts';
  */
 let absence: string | null | undefined;
 
-/** Creates a forwarder in the caller's network namespace. The caller enables IP forwarding. */
+/** Creates a forwarder in the caller's network namespace. */
 export function createNftForwarder(slots: SlotsOf): Forwarder {
   return new NftForwarder(slots);
 }

@@ -205,14 +205,9 @@ export function removeTable(family: NftFamily, name = TABLE): string {
   return `add table ${family} ${name}\ndelete table ${family} ${name}\n`;
 }
 
-/** Whether nft's language can express this interface's name. */
-export function isNftInterface(name: string): boolean {
-  return /^[^\s/"\\*]{1,15}$/.test(name);
-}
-
 /** An interface's name as a string of nft's language. */
 export function nftInterface(name: string): string {
-  assert(isNftInterface(name), `interface name ${JSON.stringify(name)} is not usable`);
+  assert(/^[^\s/"\\*]{1,15}$/.test(name), `interface name ${JSON.stringify(name)} is not usable`);
   return `"${name}"`;
 }
 

@@ -11,7 +11,6 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { type AddressPort, hostPort, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
-import { type Logger, silentLogger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { serial } from '../../base/serial.ts';
 import { nextTurn } from '../../base/slices.ts';
@@ -19,7 +18,6 @@ import type { ForwardPlan, Path, SelfTest } from '../../lb/ports.ts';
 import { bridgeInTheWay } from '../host/bridge-filter.ts';
 import { type ClientLink, clientLinks } from '../host/client-links.ts';
 import { arrivalLink, detour, linkTo } from '../host/client-routes.ts';
-import { enableForwarding } from '../host/forwarding-sysctls.ts';
 import { mtuMismatch } from '../host/mtu.ts';
 import type { PlanHost } from '../ipvs/forwarder.ts';
 import { type AddressRow, listAddresses, NETLINK_ROUTE, routeTo } from '../netlink/rtnetlink.ts';
@@ -84,7 +82,6 @@ export interface SelfTestDeps {
   readonly clock: Clock;
   readonly random: Prng;
   readonly virtualServers: PlanHost;
-  readonly log?: Logger;
   /** The interfaces of this host's VIPs. */
   readonly vipLinks?: () => readonly string[];
 }
@@ -126,7 +123,6 @@ class TunSelfTest implements SelfTest {
 
   detour(vip: string, backends: readonly AddressPort[]): Promise<string | null> {
     return this.#inTurn(async () => {
-      await this.#enableForwarding(ipFamily(vip) ?? 4);
       const addresses = [...new Set(backends.map(({ address }) => address))];
       const way = await detour(this.#ways, vip, addresses, this.#recentAddresses());
       if (way !== null) return way;
@@ -155,7 +151,7 @@ class TunSelfTest implements SelfTest {
         { address: ADDRESSES[family].device, port },
       );
       if (missed !== null) return missed;
-      const device = await this.#deviceFor(family);
+      const device = this.#deviceFor(family);
       if (!this.#check.verify()) await this.#writeTable();
       const syn = this.#synTo(family, port, ARBITRARY_CLIENT_PORT);
       const before = this.#letIn();
@@ -214,7 +210,7 @@ class TunSelfTest implements SelfTest {
     // synthetic client arrives on its own interface, so it would not run into that fault.
     const bridge = bridgeInTheWay(this.#route, backend.address);
     if (bridge !== null) return bridge;
-    const device = await this.#deviceFor(family);
+    const device = this.#deviceFor(family);
     const server = { address: ADDRESSES[family].device, port };
     if (kind === 'ipvs') await this.#deps.virtualServers.installSelfTest(planFor(server, backend));
     const syn =
@@ -231,20 +227,13 @@ class TunSelfTest implements SelfTest {
     return mtuMismatch(this.#route, backend.address, answer.mss);
   }
 
-  async #deviceFor(family: IpFamily): Promise<SelfTestDevice> {
+  #deviceFor(family: IpFamily): SelfTestDevice {
     this.#requireOpen();
     this.#device ??= new SelfTestDevice();
     // Set up only the address family under test, because the host may have disabled the other
     // family.
     this.#device.connect(this.#route, ADDRESSES[family].device, ADDRESSES[family].client);
-    // This comes last, because IPv4 forwarding is enabled for each interface that exists.
-    await this.#enableForwarding(family);
-    this.#requireOpen();
     return this.#device;
-  }
-
-  #enableForwarding(family: IpFamily): Promise<void> {
-    return enableForwarding([ADDRESSES[family].device], this.#deps.log ?? silentLogger);
   }
 
   #recentLinks(): readonly ClientLink[] {

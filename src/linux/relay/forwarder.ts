@@ -15,7 +15,7 @@ import type { Fd } from '../../lb/tcp/sockets.ts';
 import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { interfaceIndex } from '../libc.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
-import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { linkAt, listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { RELAY_FILTER } from '../netlink/traffic-control.ts';
 import { NftForwarder } from '../nftables/forwarder.ts';
@@ -192,7 +192,8 @@ export class RelayForwarder implements Forwarder {
   }
 
   async #setRules(): Promise<void> {
-    const links = new Map(listLinks(this.#route).map((link) => [link.name, link]));
+    const names = new Set([...this.#plans.values()].map(({ relay }) => relay.link));
+    const links = new Map([...names].map((it) => [it, linkAt(this.#route, interfaceIndex(it))]));
     const plans = [...this.#plans].map(([key, plan]): HostedPlan => {
       const { bridge = null, mac = null } = links.get(plan.relay.link) ?? {};
       const kind = bridge === null ? 'other' : 'bridge';

@@ -27,7 +27,6 @@ test('a frontend to a NodePort', async (t) => {
   for (const host of [n1, n2]) {
     const { name, address } = host;
     host.agentWrapper = asUnit([host.directory]);
-    await host.exec(['sysctl', 'net.ipv4.ip_forward=1']);
     const status = { addresses: [{ type: 'InternalIP', address }] };
     await api.call('POST', '/api/v1/nodes', { metadata: { name }, status });
     const flags = [

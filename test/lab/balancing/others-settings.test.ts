@@ -86,12 +86,12 @@ test('hosts without IPv6 balance in the kernel', async () => {
 test('balancing continues after another program disables forwarding', async () => {
   const holder = await cluster.leader();
   assert.ok(holder !== null);
-  await on(holder, 'sysctl -qw net.ipv4.ip_forward=1 net.ipv4.ip_forward=0');
-  const setting = (): Promise<string> => on(holder, 'sysctl -n net.ipv4.conf.eth1.forwarding');
-  await until(async () => (await setting()).trim() !== '0', { what: 'forwarding to be on again' });
-  await assertReached(holder, [...lab.hosts, lab.client, router.client], [vip]);
-  // The pods need their host to forward for them.
+  await on(holder, 'sysctl -qw net.ipv4.ip_forward=0');
+  await waitForPath(holder, 'proxy', /net\.ipv4\.ip_forward is 0/);
+  const places = [...lab.hosts, lab.client, router.client];
+  await until(async () => (await unanswered(places, [vip])).length === 0, { what: 'the proxy' });
   await on(holder, 'sysctl -qw net.ipv4.ip_forward=1');
+  await waitForPath(holder, 'nftables', /auto: self-test answered/);
 });
 
 /** As Docker does when it starts. */

@@ -1,22 +1,29 @@
 /**
- * Members that are no routers, one of them with a private network behind it. The kernel data paths
- * work there, but a neighbor cannot use that member as a gateway, until a CNI enables forwarding.
+ * Members that do not forward IP packets, one of them with a private network behind it. Every
+ * frontend is served there, and a neighbor cannot use that member as a gateway.
  */
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { root } from '../../../packaging/bundle.ts';
+import type { DoctorDocument } from '../../../src/cli/doctor/check.ts';
 import { apiServerPort } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { waitForPaths } from '../harness/data-paths.ts';
 import { moveTo } from '../harness/hand-over.ts';
+import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { addPod, type Pod, routeToPod } from '../harness/pods.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { fetchFrom } from '../harness/reach.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
+import { untilHealthy } from '../harness/service.ts';
 import { changeSpec } from '../harness/spec.ts';
 
 const natPort = apiServerPort + 1;
 const privateAddresses = ['10.244.1.2', 'fd44:1::2'];
+const COUNT = 30;
 let privateHost: Pod;
 
 const scenario = scenarios({
@@ -25,7 +32,7 @@ const scenario = scenarios({
   form: async (lab) => {
     const host = lab.host('n1');
     privateHost = await addPod(lab, host, 1);
-    await setForwarding(host, 0);
+    await host.setForwarding(0);
     await routeToPod(lab.client, host, 1);
     return Cluster.form(lab, {});
   },
@@ -36,37 +43,38 @@ const scenario = scenarios({
       const nat = { ...first, port: natPort, dataPath: 'nftables' };
       const servers = hosts.map(({ address6 }) => ({ address: address6, port: apiServerPort }));
       const six = { ...nat, name: 'six', vip: vips[1], backends: { static: servers } };
-      spec.frontends = [{ ...first, name: 'auto' }, { ...nat, name: 'four' }, six];
+      // The relay supports no backup servers, so `auto` needs NAT or the proxy.
+      const backups = hosts.map(({ address }, at) => ({
+        address,
+        port: apiServerPort,
+        backup: at === 0,
+      }));
+      const auto = { ...first, name: 'auto', port: natPort + 1, backends: { static: backups } };
+      spec.frontends = [{ ...first, name: 'relayed' }, { ...nat, name: 'four' }, six, auto];
     });
   },
 });
 
-/** Writes the settings as a CNI or an administrator does. */
-function setForwarding(host: Host, value: 0 | 1): Promise<string> {
-  const names = ['net.ipv4.ip_forward', 'net.ipv6.conf.all.forwarding'];
-  return shell(host, `sysctl -qw ${names.map((name) => `${name}=${value}`).join(' ')}`);
-}
-
-/** Waits until n1 holds the VIPs, and sends clients to every server on every data path. */
-async function untilBalancing(scene: Scene): Promise<void> {
+/** Waits until n1 holds the VIPs, and sends clients to the other hosts on every frontend. */
+async function untilBalancing(scene: Scene, path: string, six = path): Promise<Host> {
   const { lab } = scene;
   await scene.cluster.settled();
   await moveTo(lab.host('n1'));
-  await waitForPaths(scene, { auto: 'relay', four: 'nftables', six: 'nftables' });
-  const ends = [
-    `${lab.vip}:${apiServerPort}`,
-    `${lab.vip}:${natPort}`,
-    `[${lab.vips[1]}]:${natPort}`,
-  ];
-  for (const end of ends) {
+  await scene.observer.waitForHolder(lab.vip, (name) => name === 'n1');
+  await waitForPaths(scene, { relayed: 'relay', four: path, six, auto: path });
+  const ends = [apiServerPort, natPort, natPort + 1].map((port) => `${lab.vip}:${port}`);
+  for (const end of [...ends, `[${lab.vips[1]}]:${natPort}`]) {
     await until(
       async () => {
-        const answers = await fetchFrom(lab.client, Array(30).fill(`line://${end}/whoami`));
-        return lab.hosts.every(({ name }) => answers.some(({ body }) => body.includes(name)));
+        const answers = await fetchFrom(lab.client, Array(COUNT).fill(`line://${end}/whoami`));
+        const reached = (name: string): boolean => answers.some(({ body }) => body.includes(name));
+        return answers.every(({ error }) => error === null) && ['n2', 'n3'].every(reached);
       },
-      { what: `answers from every server at ${end}` },
+      { what: `answers from the other hosts at ${end}` },
     );
   }
+  await untilHealthy(lab.hosts);
+  return lab.host('n1');
 }
 
 /** Counts the pings that arrive, because a packet that gets no reply has leaked all the same. */
@@ -78,55 +86,76 @@ async function assertClosed({ lab }: Scene): Promise<void> {
   assert.equal(await count(), before, 'packets have reached the private network');
 }
 
-async function untilOpen({ lab }: Scene): Promise<void> {
+async function doctorWarnings(host: Host): Promise<string> {
+  const { stdout } = await host.cli(['doctor', '-o', 'json']);
+  return (JSON.parse(stdout) as DoctorDocument).checks
+    .filter(({ name, status }) => name.endsWith('-forward') && status !== 'ok')
+    .map(({ message }) => message)
+    .join('\n');
+}
+
+scenario('the proxy serves in place of NAT, and the host is left as it was', async (scene) => {
+  const host = await untilBalancing(scene, 'proxy');
+  await assertClosed(scene);
+  const changed = /forward(ing)? = [^0]|accept_ra = 2|send_redirects = 0/;
+  assert.doesNotMatch(
+    await shell(host, "sysctl -a -r '^net[.]ipv[46][.](conf|ip_forward$)'"),
+    changed,
+  );
+  for (const text of [await host.must(['status']), await doctorWarnings(host)]) {
+    assert.match(text, /net\.ipv4\.ip_forward is 0/);
+    assert.match(text, /net\.ipv6\.conf\.all\.forwarding is 0/);
+  }
+});
+
+scenario('relayed connections survive a move and a restart of the holder', async (scene) => {
+  const { lab } = scene;
+  const holder = await untilBalancing(scene, 'proxy');
+  const target = { address: lab.vip, port: apiServerPort, count: COUNT };
+  const held = await Promise.all([lab.client, lab.host('n3')].map((it) => Held.open(it, target)));
+  await moveTo(lab.host('n2'));
+  await moveTo(holder);
+  await holder.stopAgent();
+  await holder.startAgent();
+  await scene.cluster.settled();
+  for (const each of held) {
+    assert.deepEqual(await each.speak(), { answered: COUNT, ended: {}, silent: 0 });
+    await each.stop();
+  }
+});
+
+scenario('the agent follows when forwarding is turned on and off', async (scene) => {
+  const { lab } = scene;
+  const host = await untilBalancing(scene, 'proxy');
+  const target = { address: lab.vip, port: natPort, count: COUNT };
+  const proxied = await Held.open(lab.client, target);
+  await host.setForwarding(1);
+  await untilBalancing(scene, 'nftables');
   for (const address of privateAddresses) await shell(lab.client, `ping -c 1 -w 30 ${address}`);
-}
+  assert.equal(await doctorWarnings(host), '');
 
-scenario('the data paths work, and the private network stays closed', async (scene) => {
-  await untilBalancing(scene);
-  await assertClosed(scene);
+  await shell(host, 'sysctl -qw net.ipv4.conf.eth0.forwarding=0');
+  await untilBalancing(scene, 'proxy', 'nftables');
+  assert.match(await doctorWarnings(host), /^net\.ipv4\.conf\.eth0\.forwarding is 0/);
+  await shell(host, 'sysctl -qw net.ipv4.conf.eth0.forwarding=1');
+  await untilBalancing(scene, 'nftables');
+
+  const translated = await Held.open(lab.client, target);
+  await host.setForwarding(0);
+  await untilBalancing(scene, 'proxy');
+  // Only the connections to the holder's own backend can continue. The others must not hang.
+  const { answered, silent } = await translated.speak();
+  assert.deepEqual({ answered, silent }, { answered: COUNT / 3, silent: 0 });
+  assert.equal((await proxied.speak()).answered, COUNT);
+  await Promise.all([translated.stop(), proxied.stop()]);
 });
 
-scenario('the private network is closed again after a firewall reload', async (scene) => {
+scenario("with the guide's rule, NAT works and the host is no router", async (scene) => {
   const host = scene.lab.host('n1');
-  await shell(host, 'nft flush ruleset');
-  await untilBalancing(scene);
+  const guide = readFileSync(join(root, 'docs/guides/load-balancing.md'), 'utf8');
+  const [input = ''] = /^table inet no_router .*?^}\n/ms.exec(guide) ?? assert.fail('no rule');
+  assert.equal((await host.exec(['nft', '-f', '-'], { input })).stderr, '');
+  await host.setForwarding(1);
+  await untilBalancing(scene, 'nftables');
   await assertClosed(scene);
 });
-
-scenario('a CNI can enable forwarding, and an administrator can disable it', async (scene) => {
-  const host = scene.lab.host('n1');
-  await setForwarding(host, 1);
-  await untilOpen(scene);
-  await untilBalancing(scene);
-
-  await setForwarding(host, 0);
-  await untilBalancing(scene);
-  await assertClosed(scene);
-});
-
-for (const [how, end] of [
-  ['has stopped', (host: Host) => host.stopAgent()],
-  [
-    'was killed',
-    async (host: Host, scene: Scene) => {
-      await host.killAgent();
-      await assertClosed(scene);
-      await host.must(['cleanup']);
-    },
-  ],
-] as const) {
-  scenario(`a CNI can enable forwarding after the agent ${how}`, async (scene) => {
-    const host = scene.lab.host('n1');
-    await setForwarding(host, 0);
-    await untilBalancing(scene);
-    await end(host, scene);
-    await assertClosed(scene);
-
-    await setForwarding(host, 1);
-    await untilOpen(scene);
-    await host.startAgent();
-    await untilBalancing(scene);
-    await untilOpen(scene);
-  });
-}

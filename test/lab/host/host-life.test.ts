@@ -20,9 +20,8 @@ const packaging = fileURLToPath(new URL('../../../packaging', import.meta.url));
 
 /** Not the kernel's defaults, so that restoring defaults instead would be detected. */
 const settings = [
-  'net.ipv4.ip_forward=0',
+  'net.ipv4.ip_forward=1',
   'net.ipv4.conf.all.accept_redirects=0',
-  'net.ipv4.conf.eth0.forwarding=1',
   'net.ipv4.conf.eth0.send_redirects=1',
   'net.ipv4.conf.all.arp_announce=1',
   'net.ipv6.conf.all.forwarding=0',
@@ -66,7 +65,7 @@ let init: InitResult;
 let untouched: Readonly<Record<string, string>>;
 
 before(async () => {
-  lab = await createLab({ hosts: 2, forwards: false });
+  lab = await createLab({ hosts: 2 });
   [one, two] = lab.hosts as [Host, Host];
   [booted] = await Promise.all([Booted.boot(one), ApiServer.startAll([two])]);
   for (const machine of [booted, two]) {

@@ -31,8 +31,6 @@ before(async () => {
   [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
   for (const host of lab.hosts) host.agentWrapper = asUnit([host.directory]);
   [api] = await Promise.all([KubeApi.start(lab.client), ApiServer.startAll(lab.hosts)]);
-  // n2 is a node without pods whose CNI has not enabled forwarding yet. It holds VIPs all the same.
-  for (const host of [n1, n3]) await host.exec(['sysctl', 'net.ipv4.ip_forward=1']);
   for (const { name, address } of [...lab.hosts, { name: 'misnamed', address: '10.77.0.99' }]) {
     const status = { addresses: [{ type: 'InternalIP', address }] };
     await api.call('POST', '/api/v1/nodes', { metadata: { name }, status });
@@ -153,6 +151,21 @@ test('a node without kube-proxy gets no VIP', async () => {
   assert.deepEqual((await served()).sort(), ['n1', 'n1', 'n2', 'n2']);
   await untilHealthy(lab.hosts);
   assert.deepEqual([await doctor(n1), await doctor(n3)], ['ok', 'warn']);
+});
+
+test('a node that does not forward IP packets loses its VIPs, and doctor names why', async () => {
+  await n2.setForwarding(0);
+  assert.match((await n2.cli(['doctor'])).stdout, /net\.ipv4\.ip_forward is 0, so this node/);
+  assert.deepEqual(await served(), ['n1', 'n1', 'n1', 'n1']);
+  await n2.setForwarding(1);
+  await untilImpaired('n3');
+  await until(
+    async () => {
+      await n2.must(['service', 'rebalance']);
+      return (await served()).filter((name) => name === 'n2').length === 2;
+    },
+    { everyMs: 500, what: 'the VIPs to return' },
+  );
 });
 
 test('nor does a node whose kube-proxy can write only its IPv6 rules', async () => {

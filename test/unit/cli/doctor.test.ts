@@ -40,8 +40,8 @@ const WELL: DoctorFacts = {
   kernelRelease: '6.12.3-amd64',
   vips: [VIP],
   conntrack: { count: 10, max: 262_144, establishedSeconds: 432_000 },
-  ipForward: 'all',
-  ip6Forward: 'all',
+  ipForward: true,
+  ip6Forward: true,
   ports: [
     { port: 7443, what: 'members', listeners: [{ address: '::', program: 'node' }] },
     { port: 7444, what: 'http', listeners: [{ address: '127.0.0.1', program: 'node' }] },
@@ -299,21 +299,27 @@ test('before init, the missing node and certificate are not errors', () => {
 test('disabled ip_forward is reported only if a frontend needs it', () => {
   const [first] = healthy.frontends;
   assert.ok(first !== undefined);
-  const frontends = (dataPath: string): Partial<DoctorFacts> => ({
-    ipForward: 'none',
-    status: { value: { ...healthy, frontends: [{ ...first, dataPath }] } },
+  const frontends = (changes: Partial<typeof first>): Partial<DoctorFacts> => ({
+    ipForward: false,
+    ip6Forward: false,
+    status: { value: { ...healthy, frontends: [{ ...first, dataPath: 'proxy', ...changes }] } },
   });
 
-  assert.deepEqual(worse(frontends('proxy')), []);
-  assert.match(worse(frontends('nftables')).join('\n'), /fail sysctl-ip-forward/);
-  const overIpv6 = { ...first, dataPath: 'nftables', address: 'fd00::100' };
+  assert.deepEqual(worse(frontends({})), []);
+  assert.deepEqual(worse(frontends({ dataPath: 'relay' })), []);
   assert.match(
-    worse({ ip6Forward: 'none', status: { value: { ...healthy, frontends: [overIpv6] } } }).join(),
-    /fail sysctl-ip6-forward: net.ipv6.conf.all.forwarding is off/,
+    worse(frontends({ missingSysctl: 'net.ipv4.conf.eth0.forwarding' })).join(),
+    /^warn sysctl-ip-forward: net.ipv4.conf.eth0.forwarding is 0, so the slower proxy serves/,
+  );
+  assert.match(
+    worse(
+      frontends({ address: 'fd00::100', missingSysctl: 'net.ipv6.conf.all.forwarding' }),
+    ).join(),
+    /^warn sysctl-ip6-forward: net.ipv6.conf.all.forwarding is 0/,
   );
   const hasty = { count: 1, max: 9, establishedSeconds: 3_600 };
   assert.match(
-    worse({ ...frontends('nftables'), ipForward: 'all', conntrack: hasty }).join(),
+    worse({ ...frontends({ dataPath: 'nftables' }), conntrack: hasty }).join(),
     /warn sysctl-conntrack-timeout: .* after 3600 s, which breaks idle watches/,
   );
 });

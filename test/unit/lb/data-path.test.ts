@@ -32,6 +32,8 @@ function host(more: Partial<HostPaths> = {}): HostPaths {
 const BLIND = host({ unavailable: (kind) => `no ${kind} here` });
 const BROKEN = host({ trust: () => ({ works: false, reason: 'a firewall drops it' }) });
 const NO_NFT = host({ nftFault: () => 'nft crashes' });
+const NO_ROUTER = host({ missingSysctl: (_, backends) => (backends.length > 0 ? 'ip_fwd' : null) });
+const DIRECT: DesiredBackend = { ...BACKEND, mode: 'direct' };
 const OTHER_FAMILY = [{ ...BACKEND, address: 'fd00::11' }];
 const LOOPBACK = [BACKEND, { ...BACKEND, address: '127.0.0.1' }];
 const LEAST = 'least-connections';
@@ -48,6 +50,21 @@ suite('resolveDataPath()', () => {
     { ask: { dataPath: 'http' }, want: 'http', reason: /as configured/ },
     { ask: { dataPath: 'nftables' }, want: 'nftables', reason: /as configured/ },
     { ask: { dataPath: 'nftables' }, on: BROKEN, want: 'nftables', reason: /as configured/ },
+    { ask: { dataPath: 'nftables' }, on: NO_ROUTER, want: 'proxy', reason: /ip_fwd is 0/ },
+    { ask: { dataPath: 'auto', protocol: 'udp' }, on: NO_ROUTER, want: 'proxy', reason: /ip_fwd/ },
+    { ask: { dataPath: 'relay' }, on: NO_ROUTER, want: 'proxy', reason: /ip_fwd.*relay not used/ },
+    {
+      ask: { dataPath: 'ipvs', backends: [DIRECT, BACKEND] },
+      on: NO_ROUTER,
+      want: 'proxy',
+      reason: /^ipvs: .* ip_fwd is 0/,
+    },
+    {
+      ask: { dataPath: 'ipvs', backends: [DIRECT] },
+      on: NO_ROUTER,
+      want: 'ipvs',
+      reason: /as configured/,
+    },
     { ask: { dataPath: 'ipvs' }, on: NO_NFT, want: 'proxy', reason: /nft crashes/ },
     { ask: { dataPath: 'http' }, on: NO_NFT, want: 'http', reason: /as configured/ },
     { ask: { dataPath: 'auto', protocol: 'udp' }, on: NO_NFT, want: 'none', reason: /nft crashes/ },

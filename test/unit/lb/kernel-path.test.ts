@@ -107,6 +107,7 @@ class World {
   refusing: ReadonlySet<string> = new Set();
   readonly connected: string[] = [];
   readonly formerlyRelayed = new Set<string>();
+  forwards = true;
   say: (message: unknown) => void = () => undefined;
   exit: (reason: string) => void = () => undefined;
   readonly controller = new LbController({
@@ -137,6 +138,13 @@ class World {
         return !this.refusing.has(name);
       },
       formerlyRelayed: this.formerlyRelayed,
+      ipForwarding: {
+        missingSysctl: (_, backends) =>
+          this.forwards || backends.every(({ address }) => address === BACKENDS[0]?.address)
+            ? null
+            : 'net.ipv4.ip_forward',
+        refresh: () => !this.forwards,
+      },
     },
     localAddresses: () => this.home,
   });
@@ -208,6 +216,34 @@ class World {
 
 const ASKED = frontendOf(BACKENDS, { dataPath: 'nftables' });
 const AUTO = frontendOf(BACKENDS, { dataPath: 'auto' });
+
+suite('without IP forwarding', () => {
+  test('the proxy takes over, and then the connections to other hosts are ended', async () => {
+    const world = new World();
+    await world.begin(ASKED);
+    await world.report(ASKED);
+    world.forwarder.log.length = 0;
+    world.forwards = false;
+    world.controller.hostChanged();
+    await world.report(ASKED);
+    await world.report(ASKED);
+
+    assert.equal(world.controller.view()[0]?.missingSysctl, 'net.ipv4.ip_forward');
+    assert.equal(world.redirects.length, 1);
+    assert.deepEqual(world.forwarder.log.slice(-3), ['set ', 'reset 10.0.0.12', 'reset 10.0.0.13']);
+  });
+
+  test('IPVS serves direct backends, and skips the self-test, which needs NAT', async () => {
+    const backends = BACKENDS.map((each) => ({ ...each, mode: 'direct' as const }));
+    const direct = frontendOf(backends, { dataPath: 'ipvs' });
+    const world = new World();
+    world.forwards = false;
+    await world.begin(direct);
+    await world.report(direct);
+
+    assert.deepEqual([world.path, world.reason, world.ways.size], ['ipvs', 'as configured', 0]);
+  });
+});
 
 suite('dataPath nftables', () => {
   test('uses the worker only for health checks, and plans by its verdicts', async () => {
