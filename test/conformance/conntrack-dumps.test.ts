@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { writeFileSync } from 'node:fs';
-import { release } from 'node:os';
 import { after, type TestContext, test } from 'node:test';
 import { type Connection, Conntrack, endMatchingSync } from '../../src/linux/netlink/conntrack.ts';
+import { attribute } from '../../src/linux/netlink/message.ts';
+import { AF_INET } from '../../src/linux/netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
 import { endUntranslated } from '../../src/linux/netlink/untranslated.ts';
 import { NETLINK_NETFILTER, nftSync } from '../../src/linux/nftables/nft.ts';
@@ -66,6 +67,22 @@ async function entriesOf(vip: string): Promise<number> {
   return count;
 }
 
+/**
+ * Whether the kernel can filter a dump by status. Every listed entry is confirmed, so such a kernel
+ * lists nothing when it is asked for unconfirmed ones. Another kernel ignores that request.
+ */
+async function filtersByStatus(): Promise<boolean> {
+  const [IPCTNL_MSG_CT_GET, CTA_STATUS, CTA_STATUS_MASK, IPS_CONFIRMED] = [0x101, 3, 26, 8];
+  const payload = Buffer.concat([
+    Uint8Array.of(AF_INET, 0, 0, 0),
+    attribute(CTA_STATUS, Uint8Array.of(0, 0, 0, 0)),
+    attribute(CTA_STATUS_MASK, Uint8Array.of(0, 0, 0, IPS_CONFIRMED)),
+  ]);
+  let listed = 0;
+  await socket.dumpInTurns({ type: IPCTNL_MSG_CT_GET, payload, what: 'list' }, () => listed++);
+  return listed === 0;
+}
+
 test('the kernel does not list one-way flows that have their DNAT for a sweep', async (t) => {
   const vip = '127.0.3.1';
   await conntrack.endMatching(new Set([vip]), () => true);
@@ -73,6 +90,8 @@ test('the kernel does not list one-way flows that have their DNAT for a sweep', 
   nftSync(`table ip proxy { chain c {
     type nat hook output priority -100; ip daddr ${vip} dnat to 127.0.3.2; }; }`);
   await addEntries(vip, 500);
+  const expected = (await filtersByStatus()) ? 1 : 501;
+  t.diagnostic(`the kernel should list ${expected} of 501 entries`);
   const { dumpInTurns } = NetlinkSocket.prototype;
   let listed = 0;
   const counting: typeof dumpInTurns = function (this: NetlinkSocket, request, onMessage) {
@@ -82,8 +101,6 @@ test('the kernel does not list one-way flows that have their DNAT for a sweep', 
     });
   };
   t.mock.method(NetlinkSocket.prototype, 'dumpInTurns', counting);
-  // The kernel can filter by status only since Linux 5.15. Before that, it lists every entry.
-  const expected = release().startsWith('5.10.') ? 501 : 1;
   assert.deepEqual([await sweep(vip), listed], [1, expected]);
   assert.equal(await entriesOf(vip), 500);
 });
