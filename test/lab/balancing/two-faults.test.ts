@@ -9,11 +9,10 @@ import { monotonicMs, until } from '../harness/clock.ts';
 import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
 import { tally } from '../harness/gaps.ts';
 import type { Host } from '../harness/host.ts';
-import { inNamespace } from '../harness/namespace.ts';
 import { addPod } from '../harness/pods.ts';
 import type { ApiServerMode } from '../harness/programs/api-server-child.ts';
+import { shell } from '../harness/proxied-cluster.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
-import { must } from '../harness/shell.ts';
 import { changeSpec } from '../harness/spec.ts';
 import { Traffic } from '../harness/traffic.ts';
 
@@ -23,11 +22,13 @@ const EVERY_MS = 50;
 const ATTEMPTS_ALLOWED = 10_000 / EVERY_MS;
 /** How many connections in a row must work. */
 const IN_A_ROW = 30;
+const POD_ADDRESS = '10.244.3.2';
 
 interface Client {
   readonly name: string;
   /** The member on which it runs, if any. */
   readonly host: Host | null;
+  readonly isPod: boolean;
   readonly dataPath: string;
   readonly traffic: Traffic;
 }
@@ -47,9 +48,6 @@ const scenario = scenarios({
         backends: { members: { port: apiServerPort } },
       }));
     });
-    // The pod connects so often that it soon uses a port again, which is a known issue:
-    // docs/reference/known-issues.md#a-pod-on-the-former-holder-cannot-connect
-    await must(inNamespace(lab.host('n3').namespace, ['sysctl', 'net.ipv4.tcp_early_demux=0']));
     const places = [
       { from: lab.client, host: null },
       ...lab.hosts.map((host) => ({ from: host, host })),
@@ -59,7 +57,8 @@ const scenario = scenarios({
       for (const [dataPath, port] of Object.entries(PORTS)) {
         const target = { address: lab.vip, port, everyMs: EVERY_MS, giveUpMs: 2_000 };
         const traffic = await Traffic.start(from, target);
-        clients.push({ name: `${from.name} by ${dataPath}`, host, dataPath, traffic });
+        const isPod = host !== null && from !== host;
+        clients.push({ name: `${from.name} by ${dataPath}`, host, isPod, dataPath, traffic });
       }
     }
   },
@@ -75,21 +74,32 @@ async function untilSound(scene: Scene): Promise<Host> {
 }
 
 /**
+ * The source ports that this client cannot use. A former holder keeps the sockets of the proxy's
+ * connections for a minute. With early demux, which is the kernel's default, a pod's SYN from the
+ * same port is matched to such a socket and is not forwarded, as with keepalived and HAProxy:
+ * docs/reference/known-issues.md#a-pod-on-the-former-holder-cannot-connect
+ */
+async function blockedPorts({ host, isPod, dataPath }: Client): Promise<ReadonlySet<unknown>> {
+  if (host === null || !isPod || dataPath !== 'proxy') return new Set();
+  const sockets = await shell(host, `ss -Htan sport = :${PORTS.proxy} dst ${POD_ADDRESS}`);
+  return new Set([...sockets.matchAll(/:(\d+) *$/gm)].map(([, port]) => Number(port)));
+}
+
+/**
  * Resolves with null once a row of the client's connections has reached working servers, or with
  * what it saw if no such row has begun in time. An unready stand-in still answers, so a connection
  * to a `broken` server counts as failed.
  */
-async function failureOf(
-  { name, traffic }: Client,
-  broken: readonly string[],
-): Promise<string | null> {
+async function failureOf(client: Client, broken: readonly string[]): Promise<string | null> {
+  const { name, traffic } = client;
+  const blocked = await blockedPorts(client);
   const since = monotonicMs();
   await traffic.forget();
   const judge = async (): Promise<{ readonly failure: string | null } | undefined> => {
     const { successes, failures, openSince } = await traffic.report();
     // A connection that waits has no outcome yet, while those after it have.
     const before = Math.min(...openSince.filter((started) => started >= since));
-    const outcomes = [...successes, ...failures]
+    const outcomes = [...successes, ...failures.filter(({ port }) => !blocked.has(port))]
       .filter(({ started }) => started >= since && started < before)
       .toSorted((a, b) => a.started - b.started)
       .map((each) => {

@@ -35,6 +35,8 @@ export interface Failure {
    * again; or `timeout`, or `empty`: no answer came.
    */
   readonly reason: string;
+  /** The source port, if the SYN had to be sent again or the attempt has timed out. */
+  readonly port?: number | undefined;
 }
 
 export interface StreamEnd {
@@ -111,8 +113,10 @@ function attempt(): void {
   };
   let answer = '';
   let reason = 'empty';
+  let port: number | undefined;
   const timer = setTimeout(() => {
     reason = 'timeout';
+    port = socket.localPort;
     socket.destroy();
   }, config.giveUpMs);
   socket.on('connect', () => {
@@ -121,6 +125,7 @@ function attempt(): void {
       return;
     }
     reason = 'lost';
+    port = socket.localPort;
     socket.destroy();
   });
   socket.on('data', (chunk) => {
@@ -138,7 +143,7 @@ function attempt(): void {
   });
   socket.on('close', () => {
     clearTimeout(timer);
-    if (reason !== '') failures.push({ started, at: monotonicMs(), reason });
+    if (reason !== '') failures.push({ started, at: monotonicMs(), reason, port });
     isOver();
   });
 }
