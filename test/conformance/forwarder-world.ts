@@ -109,7 +109,7 @@ export async function createNetwork(
   const options = { atOnce, speaks, patienceMs };
   enterFreshNamespace();
   const namespaces = buildLan();
-  // The agent enables forwarding on the holder. A forwarder does not do that itself.
+  // A forwarder does not turn IP forwarding on.
   forwardPackets();
   const stations = new Map<string, Station>([['holder', new Station(null, options)]]);
   for (const [label, name] of namespaces) stations.set(label, new Station(name, options));
