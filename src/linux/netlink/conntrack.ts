@@ -397,8 +397,8 @@ function nested(type: number, ...attributes: readonly Uint8Array[]): Buffer {
   return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
 }
 
-/** An address in the form that {@link destinationOf} returns. */
-function rawAddress(address: string): string {
+/** An address as raw bytes in a Latin-1 string, the form that {@link destinationOf} returns. */
+export function rawAddress(address: string): string {
   return Buffer.from(parseIp(address) ?? []).toString('latin1');
 }
 

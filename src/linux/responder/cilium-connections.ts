@@ -12,12 +12,12 @@
  * another size, is not read.
  */
 import { describeError } from '../../base/errors.ts';
-import { formatIp, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
+import { formatIp, type IpFamily, ipFamily } from '../../base/ip.ts';
 import { serial } from '../../base/serial.ts';
 import { inOwnTurn, nextTurn } from '../../base/slices.ts';
 import { MapType, mapBatches, openPinnedMap, type PinnedMap } from '../bpf/syscall.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
-import type { Endpoint } from '../netlink/conntrack.ts';
+import { type Endpoint, rawAddress } from '../netlink/conntrack.ts';
 import { SocketDiag } from '../netlink/socket-diag.ts';
 
 const DIRECTORY = '/sys/fs/bpf/tc/globals';
@@ -127,12 +127,7 @@ async function listTable(
   using map = openTable(family);
   if (map === null) return;
   const size = ADDRESS_BYTES[family];
-  const vips = new Map(
-    addresses.map((address) => [
-      Buffer.from(parseIp(address) ?? []).toString('latin1'),
-      { address, halfOpen: 0 },
-    ]),
-  );
+  const vips = new Map(addresses.map((it) => [rawAddress(it), { address: it, halfOpen: 0 }]));
   for (const { keys, values, count } of mapBatches(map, ENTRIES_PER_TURN)) {
     for (let index = 0; index < count; index++) {
       const key = index * map.keyBytes;
