@@ -17,7 +17,6 @@ COPY . .
 RUN node packaging/build.ts
 
 FROM build AS build-packages
-ARG QUICK
 RUN node packaging/packages/main.ts
 
 FROM scratch AS packages

@@ -19,7 +19,7 @@ export interface Source {
   readonly architecture: Architecture;
   /** A folder to work in. */
   readonly scratch: string;
-  /** Uses fast compression, for test builds. */
+  /** Uses fast compression. The files are 50% larger than those of a release. */
   readonly quick: boolean;
 }
 

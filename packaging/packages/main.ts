@@ -1,8 +1,7 @@
 /**
  * `make packages`: .deb, .rpm and .tar.gz for each architecture into packages/, with their
- * checksums. The same sources give the same bytes.
- *
- *   QUICK=1   fast compression: takes half a minute, and the files are 50% larger
+ * checksums. The same sources give the same bytes. The compression is a fast one, because someone
+ * is waiting to install one of these files. `make release` spends minutes on making them smaller.
  */
 import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,13 +12,13 @@ import { deb, rpm, tarball } from './formats.ts';
 import { pack, strips } from './pack.ts';
 
 const MEGABYTE = 1_000_000;
-const quick = process.env.QUICK === '1';
+const formats = [tarball, deb, rpm];
 const target = join(root, 'packages');
 
 process.umask(0o022);
 await rm(target, { recursive: true, force: true });
 for (const architecture of Object.keys(strips) as Architecture[]) {
-  for (const path of await pack({ architecture, formats: [tarball, deb, rpm], target, quick })) {
+  for (const path of await pack({ architecture, formats, target, quick: true })) {
     const { size } = await stat(path);
     console.log(`${path}  ${(size / MEGABYTE).toFixed(1)} MB`);
   }

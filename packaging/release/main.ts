@@ -11,7 +11,7 @@ import { destinations } from './destinations.ts';
 import { publish } from './publish.ts';
 
 const directory = join(root, 'release');
-const { TAG, GH_TOKEN, DOWNLOAD_URL, QUICK, SIGNING_KEY, SIGNING_PASSPHRASE = '' } = process.env;
+const { TAG, GH_TOKEN, DOWNLOAD_URL, SIGNING_KEY, SIGNING_PASSPHRASE = '' } = process.env;
 
 async function build(): Promise<void> {
   const options: ReleaseOptions = {
@@ -20,7 +20,7 @@ async function build(): Promise<void> {
     ...(DOWNLOAD_URL && { downloadUrl: DOWNLOAD_URL }),
     architectures: ['x64', 'arm64'],
     formats: [tarball, deb, rpm],
-    quick: QUICK === '1',
+    quick: false,
     onProgress: console.log,
     ...(SIGNING_KEY && { key: { armored: SIGNING_KEY, passphrase: SIGNING_PASSPHRASE } }),
   };

@@ -44,7 +44,7 @@ test('an unprivileged user builds each target', async (t) => {
   });
 
   await t.test('the packages match their checksums', async () => {
-    await asUser(`${build} --build-arg QUICK=1 --target packages -o packages .`);
+    await asUser(`${build} --target packages -o packages .`);
     const checked = await asUser('cd packages && sha256sum --check SHA256SUMS');
     assert.equal(checked.match(/: OK$/gm)?.length, 6);
   });

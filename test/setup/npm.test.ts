@@ -57,7 +57,9 @@ for (const npm of [9, 10, 11, 12]) {
 
   test(`npm ${npm} makes the packages for both architectures`, async (t) => {
     const { home, sh } = await workstation(t, npm);
-    await sh('make packages QUICK=1');
+    await sh('make packages');
+    // Only `make release` takes the time for xz.
+    assert.equal(await sh('grep -al data.tar.gz packages/*.deb | wc -l'), '2\n');
     const names = readdirSync(join(home, 'holdfast/packages'));
     assert.equal(names.filter((name) => /\.(?:deb|rpm|tar\.gz)$/.test(name)).length, 6);
   });
