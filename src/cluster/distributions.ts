@@ -2,7 +2,7 @@
  * What set-up needs to know about each Kubernetes distribution. The recipes in docs/recipes show
  * the same commands, and a test compares them. Pure.
  */
-import { hostPort } from '../base/ip.ts';
+import { hostOf, hostPort, ipFamily } from '../base/ip.ts';
 import { isKubernetesApi } from './spec/defaults.ts';
 import type { Spec } from './spec/spec.ts';
 
@@ -11,6 +11,12 @@ export interface ApiEndpoint {
   /** The VIP, or its DNS name. */
   readonly host: string;
   readonly port: number;
+  /**
+   * This host's own address, if both it and the VIP are IPv6. Kubernetes takes an interface's first
+   * address for the host's own, and Linux lists the newest IPv6 address first. On the holder, that
+   * is the VIP, so the steps must name the right address.
+   */
+  readonly ownIpv6?: string;
 }
 
 export interface Distribution {
@@ -39,6 +45,8 @@ export interface Distribution {
    * has printed.
    */
   readonly others: (api: ApiEndpoint) => readonly string[];
+  /** What to set before those commands, so that the node uses `ownIpv6` and not the VIP. */
+  readonly forIpv6: (ownIpv6: string) => string;
   /**
    * How to turn off a load balancer that the distribution runs by default. That is needed only if
    * Holdfast is to serve Services.
@@ -50,9 +58,28 @@ const RKE2_SUPERVISOR_PORT = 9345;
 const KONNECTIVITY_PORT = 8132;
 const K0S_JOIN_PORT = 9443;
 const K0S_API_PORT = 6443;
+/** kubeadm's default range is IPv4, with which an API server on an IPv6 address does not start. */
+const IPV6_SERVICE_RANGE = 'fd00:10:96::/112';
+
+/**
+ * kubeadm refuses to run without IP forwarding. `sysctl -w` prints each setting in the format of
+ * sysctl.d(5), so this one command also keeps forwarding on after a reboot.
+ */
+function enableForwarding({ ownIpv6 }: ApiEndpoint): string {
+  const ipv6 = ownIpv6 === undefined ? '' : ' net.ipv6.conf.all.forwarding=1';
+  return `sysctl -w net.ipv4.ip_forward=1${ipv6} > /etc/sysctl.d/ip-forward.conf`;
+}
+
+function advertiseFlag({ ownIpv6 }: ApiEndpoint): string {
+  return ownIpv6 === undefined ? '' : ` --apiserver-advertise-address ${ownIpv6}`;
+}
 
 function kubeadmInit(api: ApiEndpoint): string {
-  return `kubeadm init --control-plane-endpoint ${hostPort(api.host, api.port)} --upload-certs`;
+  const range = api.ownIpv6 === undefined ? '' : ` --service-cidr ${IPV6_SERVICE_RANGE}`;
+  return (
+    `kubeadm init --control-plane-endpoint ${hostPort(api.host, api.port)} --upload-certs` +
+    `${advertiseFlag(api)}${range}`
+  );
 }
 
 const kubeadm: Distribution = {
@@ -60,13 +87,17 @@ const kubeadm: Distribution = {
   title: 'kubeadm',
   ports: [],
   kubeconfig: '/etc/kubernetes/admin.conf',
-  summary: (api) => `\`${kubeadmInit(api)}\``,
-  first: (api) => [kubeadmInit(api)],
+  summary: (api) => `\`${kubeadmInit(api)}\`, with IP forwarding on`,
+  first: (api) => [enableForwarding(api), kubeadmInit(api)],
   others: (api) => [
+    enableForwarding(api),
     `kubeadm join ${hostPort(api.host, api.port)} ` +
       '--token … --discovery-token-ca-cert-hash sha256:… ' +
-      '--control-plane --certificate-key …',
+      `--control-plane --certificate-key …${advertiseFlag(api)}`,
   ],
+  forIpv6: (own) =>
+    `add \`--node-ip=${own}\` to KUBELET_EXTRA_ARGS in /etc/default/kubelet or ` +
+    '/etc/sysconfig/kubelet',
 };
 
 const k3s: Distribution = {
@@ -83,6 +114,7 @@ const k3s: Distribution = {
     'curl -sfL https://get.k3s.io | K3S_TOKEN=… sh -s - server ' +
       `--server https://${hostPort(api.host, api.port)} --tls-san ${api.host}`,
   ],
+  forIpv6: (own) => `put \`node-ip: "${own}"\` in /etc/rancher/k3s/config.yaml`,
   beforeServices:
     "Only if Holdfast is to serve Services too, turn off k3s's ServiceLB on every server: put\n" +
     '`disable+: [servicelb]` in /etc/rancher/k3s/config.yaml before k3s starts or restarts.',
@@ -112,6 +144,7 @@ const rke2: Distribution = {
   first: (api) => [...rke2Steps(api, []), 'cat /var/lib/rancher/rke2/server/node-token'],
   others: (api) =>
     rke2Steps(api, [`server: https://${hostPort(api.host, RKE2_SUPERVISOR_PORT)}`, 'token: …']),
+  forIpv6: (own) => `put \`node-ip: "${own}"\` in /etc/rancher/rke2/config.yaml`,
 };
 
 function k0sAddress(api: ApiEndpoint): string {
@@ -151,6 +184,9 @@ const k0s: Distribution = {
       '/etc/k0s/controller.token)',
   ],
   others: (api) => k0sSteps(api, ' --token-file /etc/k0s/controller.token'),
+  forIpv6: (own) =>
+    `set spec.api.address and spec.storage.etcd.peerAddress to ${own} in /etc/k0s/k0s.yaml, ` +
+    'before `k0s install`',
 };
 
 export const distributions: readonly Distribution[] = [kubeadm, k3s, rke2, k0s];
@@ -184,10 +220,21 @@ export function startsWithKubernetes(frontend: {
   );
 }
 
-/** Null if the spec has no frontend for the API servers. */
-export function apiEndpointOf(spec: Pick<Spec, 'vips' | 'frontends'>): ApiEndpoint | null {
+/**
+ * Null if the spec has no frontend for the API servers.
+ *
+ * @param advertise this member's `host:port`
+ */
+export function apiEndpointOf(
+  spec: Pick<Spec, 'vips' | 'frontends'>,
+  advertise: string,
+): ApiEndpoint | null {
   const frontend = spec.frontends.find(isKubernetesApi);
   if (frontend === undefined) return null;
   const dnsName = spec.vips.find(({ address }) => address === frontend.vip)?.dnsName;
-  return { host: dnsName ?? frontend.vip, port: frontend.port };
+  const api = { host: dnsName ?? frontend.vip, port: frontend.port };
+  const own = hostOf(advertise);
+  if (ipFamily(frontend.vip) !== 6 || ipFamily(own) === 4) return api;
+  // Kubernetes needs an IP address. If this member has a DNS name, the user fills the address in.
+  return { ...api, ownIpv6: ipFamily(own) === 6 ? own : 'HOST-ADDRESS' };
 }

@@ -91,6 +91,9 @@ export async function followRecipe(options: RecipeOptions): Promise<void> {
   const { controlPlane, worker, packages, onProgress } = options;
   const systems = controlPlane.map(({ system }) => system);
   const typist = new Typist(systems, packages, worker.system);
+  // A blank host does not forward packets, and kubeadm refuses it. The recipe must see to that.
+  for (const system of [...systems, worker.system])
+    await system.sh('sysctl -qw net.ipv4.ip_forward=0');
   let initOutput = '';
   for (const { host, line } of recipeLines()) {
     onProgress(`${host}# ${line}`);

@@ -147,7 +147,7 @@ export const registerInit: Register = (program, context, done) => {
         };
         context.terminal.err(detectionNote(given, request));
         print(context, options, result, foundedText(result, options, founded.tokenExpires));
-        await finishSetup(context, options, apiEndpointOf(founded.spec));
+        await finishSetup(context, options, apiEndpointOf(founded.spec, config.advertise));
         return 0;
       }),
     );

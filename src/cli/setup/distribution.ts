@@ -107,7 +107,19 @@ export function nextStepsText(
   const steps = (isFirst ? distribution.first(api) : distribution.others(api))
     .map((line) => `  ${line}\n`)
     .join('');
-  if (isFirst) return `Next, set up ${title} on this host:\n${steps}${note}\nOnce it runs, ${last}`;
+  const ipv6 = ipv6Note(distribution, api);
+  if (isFirst)
+    return `${ipv6}Next, set up ${title} on this host:\n${steps}${note}\nOnce it runs, ${last}`;
   const join = `Once ${title} runs on the first host, join this one with the token from there:`;
-  return `${join}\n${steps}${note}`;
+  return `${ipv6}${join}\n${steps}${note}`;
+}
+
+function ipv6Note({ forIpv6 }: Distribution, { ownIpv6 }: ApiEndpoint): string {
+  if (ownIpv6 === undefined) return '';
+  return (
+    "Kubernetes would take an IPv6 VIP for this host's own address. To prevent that,\n" +
+    `${forIpv6(ownIpv6)}.\n` +
+    'It also needs IPv6 forwarding, with which the kernel drops the default route of a router\n' +
+    'advertisement. If this host has such a route, first set accept_ra=2 on its interface.\n\n'
+  );
 }

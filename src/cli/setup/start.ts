@@ -92,7 +92,7 @@ export async function finishSetup(
     const warnings = status.verdict === 'healthy' ? '' : warningsText(status);
     printSection(`${headline(status, context.clock.wallNow())}\n${warnings}`);
     const isControlPlane = status.self.role !== 'witness' && status.self.role !== 'speaker';
-    api = isControlPlane ? await currentEndpoint(context, options) : null;
+    api = isControlPlane ? await currentEndpoint(context, options, status) : null;
     isFirst = status.self.role === 'leader' && status.waitingFor != null;
   }
   if (distribution !== undefined && api !== null)
@@ -114,10 +114,12 @@ async function noteDistribution(options: StartOptions, name: string): Promise<vo
 async function currentEndpoint(
   context: Context,
   options: StartOptions,
+  { members, self }: StatusDocument,
 ): Promise<ApiEndpoint | null> {
   const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
   const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
-  return apiEndpointOf(parseSpecDocument(document, { unsupportedDataPath: () => null }).spec);
+  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  return apiEndpointOf(spec, members.find(({ name }) => name === self.name)?.address ?? '');
 }
 
 /** Waits until this member has a leader and every VIP a holder. */

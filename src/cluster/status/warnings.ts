@@ -152,11 +152,13 @@ function detect(
 /** The next step for a cluster that has no Kubernetes yet. Not a fault. */
 function firstServerAdvice({ view, local }: StatusFacts): Detection[] {
   const { spec } = view.state;
-  const api = local.awaitsFirstServer === true ? apiEndpointOf(spec) : null;
+  const advertise = memberById(view.state, view.selfId)?.address ?? '';
+  const api = local.awaitsFirstServer === true ? apiEndpointOf(spec, advertise) : null;
   if (api === null) return [];
   const distribution = distributionNamed(local.distribution) ?? distributionOf(spec);
   const message = 'waiting for the first API server';
-  return [{ code: 'first-api-server', message, remedy: distribution.summary(api) }];
+  const ipv6 = api.ownIpv6 === undefined ? '' : `; first ${distribution.forIpv6(api.ownIpv6)}`;
+  return [{ code: 'first-api-server', message, remedy: distribution.summary(api) + ipv6 }];
 }
 
 function nonMemberAdvice({ view, local }: StatusFacts): Detection[] {

@@ -14,7 +14,8 @@ import {
 } from '../../../src/cli/setup/distribution.ts';
 import { untilServing } from '../../../src/cli/setup/start.ts';
 import type { Context } from '../../../src/cli-common/context.ts';
-import { distributionNamed, distributions } from '../../../src/cluster/distributions.ts';
+import { apiEndpointOf, distributionNamed, distributions } from '../../../src/cluster/distributions.ts';
+import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { readEnvironment } from '../../../src/config/env.ts';
 import { healthy, withoutHolder } from './documents.ts';
@@ -53,6 +54,38 @@ test('the next steps name the VIP, and do not install a distribution that runs',
   const running = nextStepsText(rke2, api, true, having(rke2.kubeconfig));
   assert.match(running, /^RKE2 already runs.*must include fd00::100/);
   assert.doesNotMatch(running, /curl/);
+});
+
+function stepsFor(name: string, vip: string, advertise: string, isFirst: boolean): string {
+  const frontends = [{ name: 'kube-apiserver', vip, port: 6443, backends: { members: { port: 6443 } } }];
+  const { spec } = parseSpecDocument(
+    { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { vips: [{ address: vip }], frontends } },
+    { unsupportedDataPath: () => null },
+  );
+  const api = defined(apiEndpointOf(spec, advertise), 'the API endpoint');
+  return nextStepsText(defined(distributionNamed(name), name), api, isFirst, having());
+}
+
+test('the steps for kubeadm enable IP forwarding first, which kubeadm requires', () => {
+  for (const isFirst of [true, false]) {
+    const steps = stepsFor('kubeadm', '10.0.0.100', '10.0.0.11:7443', isFirst);
+    assert.match(steps, /^ {2}sysctl -w net.ipv4.ip_forward=1 > \/etc\/sysctl.d\/\S+\n {2}kubeadm /m);
+    assert.doesNotMatch(steps, /IPv6|advertise/);
+  }
+});
+
+test('with an IPv6 VIP, the steps name the address of the host', () => {
+  for (const isFirst of [true, false]) {
+    const steps = (name: string, advertise = '[fd00::11]:7443'): string =>
+      stepsFor(name, 'fd00::100', advertise, isFirst);
+    for (const { name } of distributions) assert.match(steps(name), /fd00::11\b/, name);
+    assert.match(steps('kubeadm'), /^ {2}kubeadm .* --apiserver-advertise-address fd00::11\b/m);
+    assert.match(steps('kubeadm'), /--node-ip=fd00::11\b/);
+    assert.match(steps('kubeadm'), /^ {2}sysctl .* net.ipv6.conf.all.forwarding=1 /m);
+    assert.equal(/--service-cidr fd00:/.test(steps('kubeadm')), isFirst);
+    assert.match(steps('kubeadm', 'n1.example:7443'), /advertise-address HOST-ADDRESS/);
+    assert.doesNotMatch(steps('kubeadm', '10.0.0.11:7443'), /advertise-address/);
+  }
 });
 
 test('the printed steps keep what a configuration file already says', () => {

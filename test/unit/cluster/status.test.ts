@@ -485,7 +485,7 @@ test('before the first API server there is no fault, and status shows the next s
   assert.equal(
     before.warnings[0],
     'waiting for the first API server; ' +
-      '`kubeadm init --control-plane-endpoint 10.0.0.100:6443 --upload-certs`',
+      '`kubeadm init --control-plane-endpoint 10.0.0.100:6443 --upload-certs`, with IP forwarding on',
   );
   assert.deepEqual(before.vips[0]?.observedBy, { n2: true });
   const after = judged(false);
