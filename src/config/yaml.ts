@@ -80,6 +80,19 @@ export interface YamlDocument {
  */
 export type Dialect = 'core' | 'kubectl';
 
+/**
+ * Stands for an unquoted value that has a stray character. kubectl prints such values without
+ * quotes, for example an annotation that was pasted from a web page. They are a mistake only if the
+ * caller needs them.
+ */
+export class StrayValue {
+  readonly mistake: Mistake;
+
+  constructor(mistake: Mistake) {
+    this.mistake = mistake;
+  }
+}
+
 interface Failure {
   readonly ok: false;
   readonly mistakes: readonly Mistake[];
@@ -110,10 +123,31 @@ export function parseYaml(text: string): ParsedYaml {
   });
 }
 
-/** Parses all documents, and skips the empty ones. */
-export function parseYamlStream(text: string, dialect: Dialect = 'core'): ParsedYamlStream {
-  const refusal = checkTokens(text);
+/**
+ * Parses all documents, and skips the empty ones.
+ *
+ * @param strayValues with `mark`, a value that has a stray character becomes a {@link StrayValue}
+ */
+export function parseYamlStream(
+  text: string,
+  dialect: Dialect = 'core',
+  strayValues: 'refuse' | 'mark' = 'refuse',
+): ParsedYamlStream {
+  const strays: Mistake[] = [];
+  const refusal = checkTokens(text, strays);
+  if (strays[0] !== undefined && strayValues === 'refuse') return failure(strays[0]);
   if (refusal !== null) return failure(refusal);
+  const parsed = parseChecked(text, dialect, strays.length > 0);
+  if (parsed.ok) return parsed;
+  // A stray character in the indentation causes a syntax error on or near its line.
+  const [first] = parsed.mistakes;
+  const distance = ({ line }: Mistake): number => Math.abs((line ?? 0) - (first?.line ?? 0));
+  const [nearest] = first?.isLimit ? [] : strays.toSorted((a, b) => distance(a) - distance(b));
+  return nearest === undefined || first?.isStrayCharacter ? parsed : failure(nearest);
+}
+
+/** Parses a text that has passed {@link checkTokens}. */
+function parseChecked(text: string, dialect: Dialect, hasStrays: boolean): ParsedYamlStream {
   const lineCounter = new LineCounter();
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line;
   let documents: Document.Parsed[];
@@ -131,6 +165,8 @@ export function parseYamlStream(text: string, dialect: Dialect = 'core'): Parsed
   }
   const errors = documents.flatMap((it) => it.errors).slice(0, MAX_MISTAKES);
   if (errors.length > 0) return failure(...errors.map((it) => syntaxMistake(it, lineAt)));
+  const strayKey = hasStrays ? markStrayValues(documents, text, lineAt) : null;
+  if (strayKey !== null) return failure(strayKey);
   const aliasMistake = expandAliases(documents, lineAt);
   if (aliasMistake !== null) return failure(aliasMistake);
   const mistakes = documents.flatMap((document) => checkKeys(document, lineAt));
@@ -165,13 +201,14 @@ const strayCharacter = new RegExp(
 );
 
 /**
- * Refuses a text whose syntax tree would need too much memory, or that has a stray character.
+ * Refuses a text whose syntax tree would need too much memory, and adds its stray characters to
+ * `strays`.
  *
  * Text from a web page often has no-break spaces. YAML reads `port:`, such a space and `80` as one
  * word, and the resulting error would make no sense to someone who cannot see the character.
  * Comments, quoted values and `|` blocks may contain any character.
  */
-function checkTokens(text: string): Mistake | null {
+function checkTokens(text: string, strays: Mistake[]): Mistake | null {
   let [count, line, brackets, documents] = [0, 1, 0, 0];
   let isInBlock = false;
   let previous = '';
@@ -185,13 +222,37 @@ function checkTokens(text: string): Mistake | null {
     // The lexer announces an unquoted word and a block's content with the same marker.
     if (previous === CST.SCALAR) {
       const index = isInBlock ? -1 : token.search(strayCharacter);
-      if (index !== -1) return strayMistake(token, index, line);
+      if (index !== -1 && strays.length < MAX_MISTAKES)
+        strays.push(strayMistake(token, index, line));
       isInBlock = false;
     } else if (CST.tokenType(token) === 'block-scalar-header') isInBlock = true;
     line += token.split('\n').length - 1;
     previous = token;
   }
   return null;
+}
+
+/** Replaces each value that has a stray character. Returns the mistake if a key has one. */
+function markStrayValues(
+  documents: readonly Document[],
+  text: string,
+  lineAt: LineAt,
+): Mistake | null {
+  let inKey: Mistake | null = null;
+  for (const document of documents) {
+    visit(document, {
+      Scalar: (place, node) => {
+        const [start = 0, end = 0] = node.range ?? [];
+        const word = node.type === 'PLAIN' ? text.slice(start, end) : '';
+        const index = word.search(strayCharacter);
+        if (index === -1) return;
+        const mistake = strayMistake(word, index, lineAt(start));
+        if (place === 'key') inKey ??= mistake;
+        else node.value = new StrayValue(mistake);
+      },
+    });
+  }
+  return inKey;
 }
 
 function strayMistake(word: string, index: number, firstLine: number): Mistake {

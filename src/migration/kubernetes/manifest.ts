@@ -6,17 +6,17 @@ import {
   matchesAny,
   selectorOf,
 } from '../../cluster/spec/label-selector.ts';
-import { type Dialect, parseYamlStream, type YamlDocument } from '../../config/yaml.ts';
+import { type Dialect, parseYamlStream, StrayValue, type YamlDocument } from '../../config/yaml.ts';
 import { blocker, keywords, type Place, type Remark, refused } from '../source.ts';
 
 export const unsupported = 'Holdfast has no equivalent';
 
 /**
  * A value in a manifest, with its file, line and path. The value may contain other Fields, which
- * then keep their own key and line.
+ * then keep their own key and line. Reading a value that has a stray character throws.
  */
 export class Field implements Place {
-  readonly value: unknown;
+  readonly #value: unknown;
   readonly file: string;
   readonly #lineOf: YamlDocument['lineOf'];
   readonly path: readonly (string | number)[];
@@ -27,10 +27,14 @@ export class Field implements Place {
     lineOf: YamlDocument['lineOf'] = () => 1,
     path: readonly (string | number)[] = [],
   ) {
-    this.value = value;
+    this.#value = value;
     this.file = file;
     this.#lineOf = lineOf;
     this.path = path;
+  }
+
+  get value(): unknown {
+    return this.#readable(this.#value);
   }
 
   get line(): number {
@@ -75,6 +79,7 @@ export class Field implements Place {
   at(...keys: readonly (string | number)[]): Field {
     let { value } = this;
     for (const [index, key] of keys.entries()) {
+      this.#readable(value);
       value =
         typeof value === 'object' && value !== null && Object.hasOwn(value, key)
           ? Reflect.get(value, key)
@@ -104,6 +109,16 @@ export class Field implements Place {
       .map((key) => this.at(key))
       .filter(({ isSet }) => isSet)
       .map((entry) => blocker(entry, entry.key, unsupported));
+  }
+
+  #readable(value: unknown): unknown {
+    if (!(value instanceof StrayValue)) return value;
+    const { line, text } = value.mistake;
+    throw refused(
+      { file: this.file, line: line ?? 1 },
+      text,
+      'nothing was changed; correct the file',
+    );
   }
 }
 

@@ -513,3 +513,39 @@ test('a pool that the spec would refuse is reported with its line', () => {
   ];
   for (const [bad, message] of cases) assert.throws(() => plan(pool, bad), message);
 });
+
+/** As `kubectl get -o yaml` prints a pool, with an annotation that was pasted from a web page. */
+const pasted = `apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata:
+  annotations:
+    description: Addresses for the second floor\u00a0
+    owner: \u00a0the\u200b network team
+  name: floor-2
+  namespace: metallb-system
+spec:
+  addresses:
+  - 192.0.2.16/28
+`;
+
+test('an invisible character in a value that is not read does not matter', () => {
+  assert.deepEqual(planOf(pasted).spec, planOf(pasted.replaceAll(/[\u00a0\u200b]/g, '')).spec);
+  assert.equal(planOf(pasted).spec.pools?.length, 1);
+});
+
+test('a no-break space in a key, the indentation or a used value is named with its line', () => {
+  for (const [line, from, to] of [
+    [7, 'name: floor-2', 'name: floor-2\u00a0'],
+    [7, 'name: floor-2', 'name\u00a0: floor-2'],
+    [7, 'name: floor-2', 'name:\u00a0floor-2'],
+    [8, '  namespace', '\u00a0 namespace'],
+    [8, '  namespace', '  \u00a0namespace'],
+    [10, 'addresses:\n  - 192.0.2.16/28', 'addresses:\u00a0[192.0.2.16/28]'],
+    [11, '- 192', '-\u00a0192'],
+    [11, '  - 192', '\u00a0 - 192'],
+    [11, '/28', '/28\u00a0'],
+  ] as const) {
+    const message = new RegExp(`m.yaml, line ${line}: it contains a no-break space`);
+    assert.throws(() => planOf(pasted.replace(from, to)), message, JSON.stringify(to));
+  }
+});

@@ -39,7 +39,7 @@ export interface Inspected<T> {
 }
 
 export function documentsIn(text: string, file: string): readonly Field[] {
-  const parsed = parseYamlStream(text, 'kubectl');
+  const parsed = parseYamlStream(text, 'kubectl', 'mark');
   if (parsed.ok && parsed.documents.length > 0)
     return parsed.documents.map(({ value, lineOf }) => new Field(value, file, lineOf));
   const [mistake] = parsed.ok ? [] : parsed.mistakes;
