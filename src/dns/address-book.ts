@@ -26,7 +26,14 @@ import {
 import type { Paths } from '../config/paths.ts';
 import type { Link, LinkAddress } from '../vip/ports.ts';
 import { DnsCache, systemLookup } from './dns-cache.ts';
-import { type IpOf, pickAddress, resolveEach, resolveEndpoint } from './resolve.ts';
+import {
+  type IpOf,
+  type OtherIpsOf,
+  pickAddress,
+  resolveEach,
+  resolveEndpoint,
+  usableAddresses,
+} from './resolve.ts';
 import { vipNameAlarms } from './vip-names.ts';
 
 export interface AddressBookDeps {
@@ -87,6 +94,9 @@ export class AddressBook {
       .map(({ address }) => address);
     return pickAddress(inVipSubnet, vips) ?? ip;
   };
+
+  readonly otherIpsOf: OtherIpsOf = (host) =>
+    usableAddresses(this.#dns.addresses(host), this.#vipAddresses()).slice(1);
 
   /** A member's `host:port`, after `member renumber`. */
   endpointOf({ id, address }: Pick<PeerAddress, 'id' | 'address'>): string {

@@ -3,22 +3,35 @@ import { isHostName } from '../base/host-name.ts';
 import { hostPort, inSubnet, ipFamily, isLoopback, portOf } from '../base/ip.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import { type BackendDuty, type FrontendDuty, hostOf } from '../cluster/assign.ts';
+import { MAX_STATIC_BACKENDS } from '../cluster/spec/defaults.ts';
 import type { Member } from '../cluster/state/state.ts';
 
 /** The IP address of a host, which may be one already; null while a name has none. */
 export type IpOf = (host: string) => string | null;
 
-/**
- * Picks one of a name's addresses. They are sorted, so that all members pick the same one. A VIP is
- * never picked: as a peer's address it would move to another host, and as a backend's address it
- * would send traffic back to the load balancer.
- */
+/** The usable addresses of a DNS name, other than the one that {@link IpOf} returns. */
+export type OtherIpsOf = (host: string) => readonly string[];
+
+/** Picks one of a name's addresses. They are sorted, so that all members pick the same one. */
 export function pickAddress(addresses: readonly string[], vips: readonly string[]): string | null {
+  return usableAddresses(addresses, vips)[0] ?? null;
+}
+
+/**
+ * The addresses that a name stands for. They have one family, because an A and an AAAA record
+ * usually name the same server. A VIP is never among them: as a peer's address it would move to
+ * another host, and as a backend's address it would send traffic back to the load balancer.
+ */
+export function usableAddresses(
+  addresses: readonly string[],
+  vips: readonly string[],
+): readonly string[] {
   const usable = addresses.filter((ip) => !vips.includes(ip) && !isUnroutable(ip));
   const remote = usable.filter((ip) => !isLoopback(ip));
   const candidates = remote.length > 0 ? remote : usable;
   const family = ipFamily(vips[0] ?? '') ?? 4;
-  return candidates.find((ip) => ipFamily(ip) === family) ?? candidates[0] ?? null;
+  const ofFamily = candidates.filter((ip) => ipFamily(ip) === family);
+  return ofFamily.length > 0 ? ofFamily : candidates;
 }
 
 function isUnroutable(ip: string): boolean {
@@ -28,17 +41,32 @@ function isUnroutable(ip: string): boolean {
 /**
  * Returns a function that replaces the DNS names in a frontend's backend addresses with IP
  * addresses. Each backend keeps its `name`. A backend whose address does not resolve is left out.
+ * A name with several addresses gives one backend for each.
  */
 export function frontendResolver(
   members: readonly Pick<Member, 'address'>[],
   lookUp: IpOf,
+  lookUpOthers: OtherIpsOf,
 ): (frontend: FrontendDuty) => FrontendDuty {
   const known = new Map<string, string | null>();
   const ipOf: IpOf = (host) => {
     if (!known.has(host)) known.set(host, lookUp(host));
     return known.get(host) ?? null;
   };
-  const memberIps = new Set(members.map(({ address }) => ipOf(hostOf(address))));
+  const memberHosts = new Set(members.map(({ address }) => hostOf(address)));
+  const memberIps = new Set([...memberHosts].map(ipOf));
+  // A member is one server, however many addresses its name has.
+  const otherIpsOf: OtherIpsOf = (host) => (memberHosts.has(host) ? [] : lookUpOthers(host));
+  const resolveBackends = (
+    backends: readonly BackendDuty[],
+    { type }: FrontendDuty['healthCheck'],
+  ): readonly BackendDuty[] => {
+    const resolved = resolveEach(backends, ipOf);
+    // A name may also list an address at which nothing serves, such as that of a second NIC. Only
+    // a health check keeps clients away from that address.
+    if (type === 'none') return resolved;
+    return [...resolved, ...furtherBackends(backends, resolved, otherIpsOf)];
+  };
   const isFinal = ({ address, mode }: BackendDuty): boolean =>
     mode === 'masquerade' && ipOf(address) === address;
   return ({ backends, relay, ...frontend }) => ({
@@ -47,7 +75,7 @@ export function frontendResolver(
     // on the backend, which would make that member a second holder.
     backends: backends.every(isFinal)
       ? backends
-      : resolveEach(backends, ipOf).map((backend) =>
+      : resolveBackends(backends, frontend.healthCheck).map((backend) =>
           memberIps.has(backend.address) ? { ...backend, mode: 'masquerade' } : backend,
         ),
     relay:
@@ -60,6 +88,29 @@ export function frontendResolver(
             ...(relay.unproven && { unproven: resolveEach(relay.unproven, ipOf) }),
           },
   });
+}
+
+/**
+ * The backends for the second and later addresses of DNS names, each with the settings of its
+ * name's backend. The data paths need each endpoint to be listed once, and their number is limited.
+ */
+function furtherBackends(
+  declared: readonly BackendDuty[],
+  resolved: readonly BackendDuty[],
+  otherIpsOf: OtherIpsOf,
+): readonly BackendDuty[] {
+  const endpoints = new Set(resolved.map(({ address, port }) => hostPort(address, port)));
+  const further: BackendDuty[] = [];
+  for (const backend of declared) {
+    for (const address of otherIpsOf(backend.address)) {
+      if (resolved.length + further.length >= MAX_STATIC_BACKENDS) return further;
+      const endpoint = hostPort(address, backend.port);
+      if (endpoints.has(endpoint)) continue;
+      endpoints.add(endpoint);
+      further.push({ ...backend, name: `${backend.name}/${address}`, address });
+    }
+  }
+  return further;
 }
 
 /**

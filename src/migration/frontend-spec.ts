@@ -74,7 +74,8 @@ function backendsOf(old: OldFrontend, vip: string, remarks: Remark[]): readonly 
       remarks.push(blocker(server, what, 'omitted: an earlier server has this address and port'));
     } else servers.set(`${address} ${port}`, server);
     if (canonicalIp(address) === null) {
-      remarks.push(note(server, what, `every member must be able to resolve ${address}`));
+      const use = old.check.type === 'none' ? '' : '; each address of one family becomes a backend';
+      remarks.push(note(server, what, `every member must be able to resolve ${address}${use}`));
     }
   }
   const scale = MAX_WEIGHT / Math.max(MAX_WEIGHT, ...old.servers.map(({ weight }) => weight));

@@ -2,6 +2,7 @@
  * Reads the `stream` servers of an nginx.conf. A server is migrated whole or not at all. `http` and
  * `mail` servers stay with nginx.
  */
+import { isHostName } from '../base/host-name.ts';
 import {
   backendHost,
   checkDuration,
@@ -163,7 +164,7 @@ function frontendsOf(
       findings.reject(listen, 'it binds a name, port range or Unix socket');
       return [];
     }
-    if (isUdp) findings.block(listen, 'listen udp', 'Holdfast does not detect failed UDP backends');
+    if (isUdp) findings.block(listen, 'listen udp', udpProblem(servers));
     else if (!active)
       findings.note(pass, 'proxy_pass', 'a TCP health check replaces the passive checks');
     return [
@@ -183,6 +184,13 @@ function frontendsOf(
       },
     ];
   });
+}
+
+function udpProblem(servers: readonly OldServer[]): string {
+  const problem = 'Holdfast does not detect failed UDP backends';
+  const named = servers.find(({ address }) => isHostName(address));
+  if (named === undefined) return problem;
+  return `${problem}, and so uses only one address of ${named.address}, where nginx uses all`;
 }
 
 /**

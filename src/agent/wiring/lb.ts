@@ -72,6 +72,7 @@ export function wireFrontends(c: Components): BalancedFrontends {
     lb: { set: ({ frontends }) => balance(c, frontends) },
     members: () => c.node.view().state.members,
     ipOf: c.addresses.ipOf,
+    otherIpsOf: c.addresses.otherIpsOf,
     placed: () => c.vips.placed(),
     isPlacing: () => c.vips.isPlacing(),
   });

@@ -9,7 +9,7 @@ import { atOnce, mapping, startSlices, type Work } from '../../base/slices.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
 import type { FrontendDuty } from '../../cluster/assign.ts';
 import type { Member } from '../../cluster/state/state.ts';
-import { frontendResolver, type IpOf } from '../../dns/resolve.ts';
+import { frontendResolver, type IpOf, type OtherIpsOf } from '../../dns/resolve.ts';
 import type { PlacedVip } from '../../vip/agent/placement.ts';
 import type { LbController } from '../controller.ts';
 import { linked } from './relaying.ts';
@@ -19,6 +19,7 @@ export interface BalancedFrontendsDeps {
   readonly lb: Pick<LbController, 'set'>;
   readonly members: () => readonly Member[];
   readonly ipOf: IpOf;
+  readonly otherIpsOf: OtherIpsOf;
   readonly placed: () => readonly PlacedVip[];
   /**
    * Whether the agent is still choosing interfaces for new VIPs, so that `placed` is incomplete.
@@ -67,11 +68,14 @@ export class BalancedFrontends {
   }
 
   *#update(): Work {
-    const { lb, members, ipOf, placed } = this.#deps;
+    const { lb, members, ipOf, otherIpsOf, placed } = this.#deps;
     this.#isRunning = true;
     do {
       this.#isOutdated = false;
-      const resolved = yield* mapping(this.#frontends, frontendResolver(members(), ipOf));
+      const resolved = yield* mapping(
+        this.#frontends,
+        frontendResolver(members(), ipOf, otherIpsOf),
+      );
       const frontends = linked(resolved, placed());
       yield;
       lb.set({ frontends });

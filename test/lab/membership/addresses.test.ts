@@ -23,6 +23,7 @@ import { Traffic } from '../harness/traffic.ts';
 const names = ['n1', 'n2', 'n3'];
 let lab: Lab;
 let dns: DnsServer;
+let servers: readonly ApiServer[];
 let observer: Observer;
 let cluster: Cluster;
 let n1: Host;
@@ -32,7 +33,7 @@ let n3: Host;
 before(async () => {
   lab = await createLab({ hosts: 5 });
   [n1, n2, n3] = lab.hosts as [Host, Host, Host];
-  await ApiServer.startAll(lab.hosts);
+  servers = await ApiServer.startAll(lab.hosts);
   observer = await Observer.start(lab);
   dns = await DnsServer.start(lab);
   for (const host of [n1, n2, n3]) {
@@ -99,6 +100,18 @@ test('a named backend is reported until it resolves, and follows its record', as
     dns.set('api.lab.test', lab.host(server).address);
     await servedBy([...names, server]);
   }
+});
+
+test('each address of a name gets clients, and one that is down gets none', async () => {
+  const [n4, n5] = [lab.host('n4').address, lab.host('n5').address];
+  dns.set('api.lab.test', n4, n5);
+  await servedBy([...names, 'n4', 'n5']);
+  await servers[3]?.setMode('refuse');
+  await servedBy([...names, 'n5']);
+  await untilWarning(n1, /backend api\.lab\.test:6443 of \S+ is down/);
+  dns.set('api.lab.test', n5);
+  await untilHealthy(cluster.hosts);
+  await servers[3]?.setMode('ok');
 });
 
 test('with DNS hung, the cluster restarts, serves and commits on the last answers', async () => {

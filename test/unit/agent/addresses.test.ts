@@ -1,10 +1,17 @@
-/** The DNS cache, and the choice of one address for a name. */
+/** The DNS cache, and the choice of addresses for a name. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
+import type { FrontendDuty } from '../../../src/cluster/assign.ts';
+import { MAX_STATIC_BACKENDS } from '../../../src/cluster/spec/defaults.ts';
 import { DnsCache } from '../../../src/dns/dns-cache.ts';
-import { pickAddress, resolveEndpoint } from '../../../src/dns/resolve.ts';
+import {
+  frontendResolver,
+  pickAddress,
+  resolveEndpoint,
+  usableAddresses,
+} from '../../../src/dns/resolve.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 
 function fixture(...names: readonly string[]) {
@@ -73,4 +80,38 @@ test('a name stands for a routable address of the VIP’s family, never for a VI
     resolveEndpoint('n1.test:7443', () => 'fd00::1'),
     '[fd00::1]:7443',
   );
+});
+
+/** The backends for these hosts on port 80, if every name has `records`. n1.test is a member. */
+function backendsOf(hosts: readonly string[], records: readonly string[], type = 'tcp'): string[] {
+  const [first = null, ...others] = usableAddresses(records, ['10.0.0.100']);
+  const isName = (host: string): boolean => host.endsWith('.test');
+  const resolve = frontendResolver(
+    [{ address: 'n1.test:7443' }],
+    (host) => (isName(host) ? first : host),
+    (host) => (isName(host) ? others : []),
+  );
+  const backends = hosts.map((address) => ({ name: `${address}:80`, address, port: 80 }));
+  const duty: unknown = { backends, healthCheck: { type }, relay: { problem: 'none' } };
+  return resolve(duty as FrontendDuty).backends.map(({ name, address }) => `${name} ${address}`);
+}
+
+test('each address of a name is a backend, once, and within the limit', () => {
+  const records = ['10.0.0.1', '10.0.0.100', '10.0.0.2', 'fd00::1'];
+  assert.deepEqual(backendsOf(['web.test'], records), [
+    'web.test:80 10.0.0.1',
+    'web.test:80/10.0.0.2 10.0.0.2',
+  ]);
+  assert.deepEqual(backendsOf(['web.test', '10.0.0.2'], records), [
+    'web.test:80 10.0.0.1',
+    '10.0.0.2:80 10.0.0.2',
+  ]);
+  const many = Array.from({ length: 300 }, (_, n) => `10.1.${n >> 8}.${n & 255}`);
+  assert.equal(backendsOf(['web.test'], many).length, MAX_STATIC_BACKENDS);
+});
+
+test('a member, and a backend without a health check, have only one address', () => {
+  const records = ['10.0.0.1', '10.0.0.2'];
+  assert.deepEqual(backendsOf(['n1.test'], records), ['n1.test:80 10.0.0.1']);
+  assert.deepEqual(backendsOf(['web.test'], records, 'none'), ['web.test:80 10.0.0.1']);
 });

@@ -7,7 +7,8 @@ import { HurriedClock } from '../base/hurried-clock.ts';
 
 function dutiesOf(count: number): readonly FrontendDuty[] {
   const backends = [{ address: 'db.example.test', mode: 'masquerade' }];
-  return Array.from({ length: count }, () => ({ backends, relay: { problem: 'none' } }) as never);
+  const duty = { backends, healthCheck: { type: 'tcp' }, relay: { problem: 'none' } };
+  return Array.from({ length: count }, () => duty as never);
 }
 
 test('a large spec is prepared in slices, except for the first time', async () => {
@@ -22,6 +23,7 @@ test('a large spec is prepared in slices, except for the first time', async () =
     },
     members: () => [],
     ipOf: () => ip,
+    otherIpsOf: () => [],
     placed: () => [],
     isPlacing: () => isPlacing,
   });

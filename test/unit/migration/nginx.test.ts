@@ -107,3 +107,12 @@ test('nginx: an active TCP check keeps its timings', () => {
   for (const options of ['type=http', 'fall=0', 'interval=soon'])
     assert.deepEqual(blockers(checked(options)), ['8 stream server 16443']);
 });
+
+test('the plan says how many addresses of a name are used', () => {
+  const remarksOf = (listen: string): string =>
+    planned({ nginx: `stream { server { listen ${listen}; proxy_pass api.example.test:6443; } }` })
+      .remarks.map(({ blocking, why }) => `${blocking ? 'blocks' : 'notes'}: ${why}`)
+      .join('\n');
+  assert.match(remarksOf('8443'), /^notes: .*api.example.test; each address of one family/m);
+  assert.match(remarksOf('8443 udp'), /^blocks: .*only one address of api.example.test/m);
+});
