@@ -39,14 +39,14 @@ export function backendFaults(local: LocalFacts, spec: Spec): Detection[] {
         }),
       ),
     ...judged(local).flatMap((frontend) => [
-      ...downBackends(frontend),
-      ...degradedBackends(frontend),
+      ...downBackends(frontend, spec),
+      ...degradedBackends(frontend, spec),
       ...blindCheck(frontend, spec),
     ]),
   ];
 }
 
-function downBackends(frontend: LocalFrontend): Detection[] {
+function downBackends(frontend: LocalFrontend, spec: Spec): Detection[] {
   const { name, backends } = frontend;
   const down = backends.filter((it) => it.state === 'down' && !isCheckDenied(it));
   if (down[0] !== undefined && down.length === backends.length) {
@@ -58,21 +58,28 @@ function downBackends(frontend: LocalFrontend): Detection[] {
     code: 'backend-down',
     subject: `${name}/${backend.name}`,
     message: `backend ${backend.name} of ${name} is down: ${backend.reason}`,
-    remedy: withCaRemedy(`${remedyFor(backend)}, its clients go to the others`, backend),
+    remedy: withCauses(
+      `${remedyFor(backend)}, its clients go to the others`,
+      backend,
+      frontend,
+      spec,
+    ),
   }));
 }
 
 /** Reports the backends that still get connections, but whose clients may see errors. */
-function degradedBackends(frontend: LocalFrontend): Detection[] {
+function degradedBackends(frontend: LocalFrontend, spec: Spec): Detection[] {
   return frontend.backends
     .filter((it) => it.state === 'degraded' && it.cannotProbe !== true && !isCheckDenied(it))
     .map((backend) => ({
       code: 'backend-degraded',
       subject: `${frontend.name}/${backend.name}`,
       message: `backend ${backend.name} of ${frontend.name} is degraded: ${backend.reason}`,
-      remedy: withCaRemedy(
+      remedy: withCauses(
         `${remedyFor(backend)}, clients of ${endpointOf(frontend)} may see errors`,
         backend,
+        frontend,
+        spec,
       ),
     }));
 }
@@ -104,9 +111,31 @@ function blindCheck(frontend: LocalFrontend, spec: Spec): Detection[] {
   return [{ ...detection, remedy }];
 }
 
-function withCaRemedy(remedy: string, { reason }: LocalBackend): string {
-  const forCa = caRemedy(reason);
-  return forCa === null ? remedy : `${remedy}; ${forCa}`;
+/** Adds the likely cause to a remedy, if the health check's failure points to a wrong setting. */
+function withCauses(
+  remedy: string,
+  { reason }: LocalBackend,
+  frontend: LocalFrontend,
+  spec: Spec,
+): string {
+  const cause = caRemedy(reason) ?? proxyHeaderRemedy(reason, frontend, spec);
+  return cause === null ? remedy : `${remedy}; ${cause}`;
+}
+
+/**
+ * A server that demands a PROXY protocol header closes a connection that begins otherwise. A server
+ * that gets an unexpected header closes too, or complains in plain HTTP, also on a TLS port.
+ */
+function proxyHeaderRemedy(reason: string, frontend: LocalFrontend, spec: Spec): string | null {
+  const isClosed = reason.includes('closed without an answer');
+  if (!isClosed && !/^400\b|the response is not /.test(reason)) return null;
+  const { name } = frontend;
+  const version = spec.frontends.find((each) => each.name === name)?.proxyProtocol;
+  if (version !== undefined)
+    return `check that the server accepts the PROXY header ${version}, or remove \`proxyProtocol\``;
+  // An API server never demands the header, but closes connections while it restarts.
+  if (!isClosed || isKubernetesApi(frontend)) return null;
+  return `if the server demands a PROXY header, set \`proxyProtocol\` on the frontend ${name}`;
 }
 
 function remedyFor(backend: LocalBackend): string {
