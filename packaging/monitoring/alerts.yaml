@@ -3,7 +3,11 @@
 #
 # Clusters are identified by `job`, which must contain "holdfast", and an optional `cluster` label.
 # One cause raises one specific alert: those for its consequences are suppressed. HoldfastDegraded
-# fires in addition, for every finding that changes the verdict of `holdfast status`.
+# fires in addition, for every finding that changes the verdict of `holdfast status`. The other
+# findings raise HoldfastAdvice.
+#
+# The leader's health checks decide where clients go. If Prometheus cannot scrape the leader, the
+# alerts about backends use the checks of the members that follow it.
 #
 # The annotation `manual` names the section of the manual that says whether the alert can wait.
 # The packages install the manual in /usr/share/doc/holdfast.
@@ -23,8 +27,38 @@ groups:
             stopped agent. If the agents are running, check `http.listen` in their
             agent.yaml and the firewall.
 
+      # If the leader cannot reach that member either, HoldfastMemberMissing or HoldfastQuorumAtRisk
+      # fires instead. The target's last scrape says which member it is.
+      - alert: HoldfastTargetDown
+        expr: |
+          up{job=~".*holdfast.*"} == 0
+            and on (job, cluster) up == 1
+            unless on (job, cluster, instance) (
+              label_replace(last_over_time(holdfast_build_info[1d]), "member", "$1", "node", "(.*)")
+                and on (job, cluster, member) holdfast_member_reachable == 0
+            )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot scrape the agent at {{ $labels.instance }}
+          manual: docs/reference/findings.md#agent-stopped
+          runbook: >-
+            Check `systemctl status holdfast` on that host. If the agent is running, check
+            `http.listen` in its agent.yaml and the firewall. Some faults of that host raise no
+            alert meanwhile.
+
+      # Only the leader reports a VIP as held. If Prometheus cannot scrape the leader, the VIP counts
+      # as up while other members still follow a leader, unless they all fail to reach the VIP.
       - alert: HoldfastAddressHeldByNobody
-        expr: max by (job, cluster, vip) (holdfast_vip_held) == 0
+        expr: |
+          max by (job, cluster, vip) (holdfast_vip_held) == 0
+            unless on (job, cluster, vip) (
+              holdfast_vip_held
+                and on (job, instance) holdfast_has_leader == 1
+                unless on (job, cluster) holdfast_is_leader == 1
+                unless on (job, cluster, vip) max by (job, cluster, vip) (holdfast_vip_reached) == 0
+            )
         for: 1m
         labels:
           severity: critical
@@ -54,10 +88,13 @@ groups:
       - alert: HoldfastNoBackend
         expr: |
           max by (job, cluster, frontend) (
-            holdfast_frontend_up == 0
-              and on (job, instance) holdfast_is_leader == 1
+            holdfast_frontend_up
+              and on (job, instance) (
+                holdfast_is_leader == 1
+                  or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1
+              )
               unless on (job, instance) holdfast_awaits_first_server == 1
-          )
+          ) == 0
         for: 1m
         labels:
           severity: critical
@@ -73,7 +110,10 @@ groups:
         expr: |
           max by (job, cluster, frontend, backend) (
             holdfast_backend_state{state="down"} == 1
-              and on (job, instance) holdfast_is_leader == 1
+              and on (job, instance) (
+                holdfast_is_leader == 1
+                  or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1
+              )
               unless on (job, instance, frontend) holdfast_frontend_up == 0
               unless on (job, instance, backend)
                 label_replace(holdfast_member_reachable == 0, "backend", "$1", "member", "(.*)")
@@ -92,7 +132,10 @@ groups:
         expr: |
           max by (job, cluster, frontend, backend, check) (
             holdfast_backend_check_failing{check!~"shutdown|etcd-readiness"} == 1
-              and on (job, instance) holdfast_is_leader == 1
+              and on (job, instance) (
+                holdfast_is_leader == 1
+                  or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1
+              )
           )
         for: 2m
         labels:
@@ -277,6 +320,28 @@ groups:
           severity: warning
         annotations:
           summary: The verdict is DEGRADED or DOWN because of {{ $labels.code }}
+          description: >-
+            Reported by {{ with printf "holdfast_findings{job=%q,cluster=%q,code=%q}"
+            $labels.job $labels.cluster $labels.code | query }}{{ . | first | label "instance" }}{{ end }}
+          manual: docs/reference/findings.md#{{ $labels.code }}
+          runbook: >-
+            Run `holdfast status` on the reporting host for the details and the remedy.
+
+      # The excluded findings have an alert of their own, or describe a set-up that may be intended.
+      - alert: HoldfastAdvice
+        expr: |
+          max by (job, cluster, code) (
+            holdfast_findings{
+              severity!~"degraded|down",
+              code!~"certificate-expiring|no-spare-voter|recovery-possible|service-pending|speakers-unreachable",
+              code!~"first-api-server|no-pool|nothing-served|other-load-balancer|too-few-voters"
+            }
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The finding {{ $labels.code }} needs attention
           description: >-
             Reported by {{ with printf "holdfast_findings{job=%q,cluster=%q,code=%q}"
             $labels.job $labels.cluster $labels.code | query }}{{ . | first | label "instance" }}{{ end }}

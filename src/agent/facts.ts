@@ -218,6 +218,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     heldHere: false,
     transitions: 0,
   }));
+  const isUnleased = (address: string): boolean => unleased.some((it) => it.address === address);
   const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
   const unbalanced = unbalancedNames(view.state.spec);
@@ -250,7 +251,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
       // holders.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
-      isReached: observers.get(address)?.[from.name] ?? null,
+      isReached: isUnleased(address) ? false : (observers.get(address)?.[from.name] ?? null),
       unanswered: from.availability().shares(address),
     })),
     ...(status.services && { services: status.services }),

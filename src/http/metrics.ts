@@ -261,12 +261,12 @@ export const METRICS: readonly Metric[] = [
   ),
   single(
     'vip_conflicts_total',
-    'Times that another host claimed a VIP held here, or answered for one before its claim',
+    'Times that another host claimed a VIP held here, also of a Service, or answered for one before its claim',
     ({ conflicts }) => conflicts,
   ),
   single(
     'vip_contested',
-    'Whether another host claims a VIP, or one is configured here outside Holdfast',
+    'Whether another host claims a VIP, also of a Service, or one is configured here outside Holdfast',
     ({ isContested }) => isContested,
   ),
   single(

@@ -241,3 +241,223 @@ tests:
               description: Reported by n2
               manual: docs/reference/findings.md#member-copied
               runbook: Run `holdfast status` on the reporting host for the details and the remedy.
+
+  - name: Prometheus cannot scrape the holder, whose VIP answers
+    interval: 1m
+    input_series:
+      - series: up{job="holdfast", instance="n1"}
+        values: 1 1 0x20
+      - series: up{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_is_leader{job="holdfast", instance="n1"}
+        values: 1 1 stale
+      - series: holdfast_vip_held{job="holdfast", instance="n1", vip="10.0.0.100"}
+        values: 1 1 stale
+      - series: holdfast_is_leader{job="holdfast", instance="n2"}
+        values: 0x22
+      - series: holdfast_vip_held{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 0x22
+      - series: holdfast_has_leader{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_vip_reached{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 1x22
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - labels: '{alertname="HoldfastTargetDown", instance="n1"}'
+            value: 1
+
+  - name: the holder is dead, and the others have no quorum
+    interval: 1m
+    input_series:
+      - series: up{job="holdfast", instance="n1"}
+        values: 1 1 0x20
+      - series: up{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_is_leader{job="holdfast", instance="n1"}
+        values: 1 1 stale
+      - series: holdfast_vip_held{job="holdfast", instance="n1", vip="10.0.0.100"}
+        values: 1 1 stale
+      - series: holdfast_is_leader{job="holdfast", instance="n2"}
+        values: 0x22
+      - series: holdfast_vip_held{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 0x22
+      - series: holdfast_has_leader{job="holdfast", instance="n2"}
+        values: 1 1 0x20
+      - series: holdfast_vip_reached{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 1 1 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="HoldfastAddressHeldByNobody"}'
+            value: 1
+
+  - name: Prometheus cannot scrape the leader, whose VIP does not answer
+    interval: 1m
+    input_series:
+      - series: up{job="holdfast", instance="n1"}
+        values: 1 1 0x20
+      - series: up{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_is_leader{job="holdfast", instance="n1"}
+        values: 1 1 stale
+      - series: holdfast_vip_held{job="holdfast", instance="n1", vip="10.0.0.100"}
+        values: 1 1 stale
+      - series: holdfast_is_leader{job="holdfast", instance="n2"}
+        values: 0x22
+      - series: holdfast_vip_held{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 0x22
+      - series: holdfast_has_leader{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_vip_reached{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 1 1 0x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="HoldfastAddressHeldByNobody"}'
+            value: 1
+
+  - name: a job has only speakers, which neither hold nor probe the VIP
+    interval: 1m
+    input_series:
+      - series: holdfast_vip_held{job="holdfast", instance="w1", vip="10.0.0.100"}
+        values: 0x10
+      - series: holdfast_is_leader{job="holdfast", instance="w1"}
+        values: 0x10
+      - series: holdfast_has_leader{job="holdfast", instance="w1"}
+        values: 1x5 0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="HoldfastAddressHeldByNobody"}'
+            value: 1
+
+  - name: the leader says that it does not hold the VIP, for which another device answers
+    interval: 1m
+    input_series:
+      - series: holdfast_is_leader{job="holdfast", instance="n1"}
+        values: 1x5
+      - series: holdfast_vip_held{job="holdfast", instance="n1", vip="10.0.0.100"}
+        values: 0x5
+      - series: holdfast_vip_held{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 0x5
+      - series: holdfast_has_leader{job="holdfast", instance="n2"}
+        values: 1x5
+      - series: holdfast_vip_reached{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 1x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - labels: '{alertname="HoldfastAddressHeldByNobody"}'
+            value: 1
+
+  - name: Prometheus cannot scrape the leader, and backends fail
+    interval: 1m
+    input_series:
+      - series: up{job="holdfast", instance="n1"}
+        values: 1 1 0x20
+      - series: up{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_is_leader{job="holdfast", instance="n1"}
+        values: 1 1 stale
+      - series: holdfast_vip_held{job="holdfast", instance="n1", vip="10.0.0.100"}
+        values: 1 1 stale
+      - series: holdfast_is_leader{job="holdfast", instance="n2"}
+        values: 0x22
+      - series: holdfast_vip_held{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 0x22
+      - series: holdfast_has_leader{job="holdfast", instance="n2"}
+        values: 1x22
+      - series: holdfast_vip_reached{job="holdfast", instance="n2", vip="10.0.0.100"}
+        values: 1x22
+      - series: holdfast_has_leader{job="holdfast", instance="n3"}
+        values: 1x22
+      - series: holdfast_frontend_up{job="holdfast", instance="n2", frontend="web"}
+        values: 0x22
+      - series: holdfast_frontend_up{job="holdfast", instance="n3", frontend="web"}
+        values: 0x22
+      - series: holdfast_frontend_up{job="holdfast", instance="n2", frontend="seen-by-n3"}
+        values: 0x22
+      - series: holdfast_frontend_up{job="holdfast", instance="n3", frontend="seen-by-n3"}
+        values: 1x22
+      - series: holdfast_backend_state{job="holdfast", instance="n2", frontend="api", backend="n3", state="down"}
+        values: 1x22
+      - series: holdfast_backend_check_failing{job="holdfast", instance="n2", frontend="api", backend="n2", check="etcd"}
+        values: 1x22
+    promql_expr_test:
+      - expr: count by (alertname, frontend) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+      - expr: count by (alertname, frontend) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - labels: '{alertname="HoldfastTargetDown"}'
+            value: 1
+          - labels: '{alertname="HoldfastNoBackend", frontend="web"}'
+            value: 1
+          - labels: '{alertname="HoldfastBackendDown", frontend="api"}'
+            value: 1
+          - labels: '{alertname="HoldfastBackendCheckFailing", frontend="api"}'
+            value: 1
+
+  - name: a host that is off is a missing member, and not also a lost target
+    interval: 1m
+    input_series:
+      - series: up{job="holdfast", instance="n1"}
+        values: 1x20
+      - series: up{job="holdfast", instance="10.0.0.12:7444"}
+        values: 1 0x19
+      - series: holdfast_build_info{job="holdfast", instance="10.0.0.12:7444", node="n2"}
+        values: 1 stale
+      - series: holdfast_spare_voters{job="holdfast", instance="n1"}
+        values: 1x20
+      - series: holdfast_member_reachable{job="holdfast", instance="n1", member="n2", role="voter"}
+        values: 1 0x19
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="HoldfastMemberMissing"}'
+            value: 1
+
+  - name: advice that lasts fires, unless it describes an intended set-up
+    interval: 1m
+    input_series:
+      - series: holdfast_findings{job="holdfast", instance="n1", code="api-certificate-expiring", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="worker-token-expiring", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="speaker-token-expiring", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="pool-exhausted", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="of-a-newer-version", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="too-few-voters", severity="advice"}
+        values: 1x20
+      - series: holdfast_findings{job="holdfast", instance="n1", code="speakers-older", severity="advice"}
+        values: 1x9 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+      - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="HoldfastAdvice", code="api-certificate-expiring"}'
+            value: 1
+          - labels: '{alertname="HoldfastAdvice", code="worker-token-expiring"}'
+            value: 1
+          - labels: '{alertname="HoldfastAdvice", code="speaker-token-expiring"}'
+            value: 1
+          - labels: '{alertname="HoldfastAdvice", code="pool-exhausted"}'
+            value: 1
+          - labels: '{alertname="HoldfastAdvice", code="of-a-newer-version"}'
+            value: 1

@@ -21,8 +21,17 @@ spec:
             summary: "Prometheus cannot scrape any agent of {{ "{{" }} $labels.job }}"
             manual: "docs/reference/findings.md#agent-stopped"
             runbook: "Check `systemctl status holdfast` on the control-plane hosts and start any stopped agent. If the agents are running, check `http.listen` in their agent.yaml and the firewall."
+        - alert: HoldfastTargetDown
+          expr: "up{job=~\".*holdfast.*\"} == 0\n  and on (job, cluster) up == 1\n  unless on (job, cluster, instance) (\n    label_replace(last_over_time(holdfast_build_info[1d]), \"member\", \"$1\", \"node\", \"(.*)\")\n      and on (job, cluster, member) holdfast_member_reachable == 0\n  )\n"
+          for: "5m"
+          labels:
+            severity: warning
+          annotations:
+            summary: "Prometheus cannot scrape the agent at {{ "{{" }} $labels.instance }}"
+            manual: "docs/reference/findings.md#agent-stopped"
+            runbook: "Check `systemctl status holdfast` on that host. If the agent is running, check `http.listen` in its agent.yaml and the firewall. Some faults of that host raise no alert meanwhile."
         - alert: HoldfastAddressHeldByNobody
-          expr: "max by (job, cluster, vip) (holdfast_vip_held) == 0"
+          expr: "max by (job, cluster, vip) (holdfast_vip_held) == 0\n  unless on (job, cluster, vip) (\n    holdfast_vip_held\n      and on (job, instance) holdfast_has_leader == 1\n      unless on (job, cluster) holdfast_is_leader == 1\n      unless on (job, cluster, vip) max by (job, cluster, vip) (holdfast_vip_reached) == 0\n  )\n"
           for: "1m"
           labels:
             severity: critical
@@ -40,7 +49,7 @@ spec:
             manual: "docs/reference/findings.md#vip-unreachable"
             runbook: "Run `holdfast status` on the holder to see what the other members report. Check for port security, ARP suppression, a wrong VLAN or a firewall. Meanwhile, `holdfast transfer` moves the VIP to another host."
         - alert: HoldfastNoBackend
-          expr: "max by (job, cluster, frontend) (\n  holdfast_frontend_up == 0\n    and on (job, instance) holdfast_is_leader == 1\n    unless on (job, instance) holdfast_awaits_first_server == 1\n)\n"
+          expr: "max by (job, cluster, frontend) (\n  holdfast_frontend_up\n    and on (job, instance) (\n      holdfast_is_leader == 1\n        or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1\n    )\n    unless on (job, instance) holdfast_awaits_first_server == 1\n) == 0\n"
           for: "1m"
           labels:
             severity: critical
@@ -49,7 +58,7 @@ spec:
             manual: "docs/reference/findings.md#all-backends-down"
             runbook: "Run `holdfast status` to see why each health check fails. For API servers, check `crictl ps -a --name kube-apiserver` and the container logs. Common causes are a lost etcd quorum, a full disk and expired certificates."
         - alert: HoldfastBackendDown
-          expr: "max by (job, cluster, frontend, backend) (\n  holdfast_backend_state{state=\"down\"} == 1\n    and on (job, instance) holdfast_is_leader == 1\n    unless on (job, instance, frontend) holdfast_frontend_up == 0\n    unless on (job, instance, backend)\n      label_replace(holdfast_member_reachable == 0, \"backend\", \"$1\", \"member\", \"(.*)\")\n)\n"
+          expr: "max by (job, cluster, frontend, backend) (\n  holdfast_backend_state{state=\"down\"} == 1\n    and on (job, instance) (\n      holdfast_is_leader == 1\n        or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1\n    )\n    unless on (job, instance, frontend) holdfast_frontend_up == 0\n    unless on (job, instance, backend)\n      label_replace(holdfast_member_reachable == 0, \"backend\", \"$1\", \"member\", \"(.*)\")\n)\n"
           for: "5m"
           labels:
             severity: warning
@@ -58,7 +67,7 @@ spec:
             manual: "docs/reference/findings.md#backend-down"
             runbook: "Run `holdfast status` to see why its health check fails, and fix the server. If it is permanently gone, use `holdfast backend remove` or `holdfast member remove`."
         - alert: HoldfastBackendCheckFailing
-          expr: "max by (job, cluster, frontend, backend, check) (\n  holdfast_backend_check_failing{check!~\"shutdown|etcd-readiness\"} == 1\n    and on (job, instance) holdfast_is_leader == 1\n)\n"
+          expr: "max by (job, cluster, frontend, backend, check) (\n  holdfast_backend_check_failing{check!~\"shutdown|etcd-readiness\"} == 1\n    and on (job, instance) (\n      holdfast_is_leader == 1\n        or holdfast_has_leader == 1 unless on (job, cluster) holdfast_is_leader == 1\n    )\n)\n"
           for: "2m"
           labels:
             severity: warning
@@ -180,6 +189,16 @@ spec:
             severity: warning
           annotations:
             summary: "The verdict is DEGRADED or DOWN because of {{ "{{" }} $labels.code }}"
+            description: "Reported by {{ "{{" }} with printf \"holdfast_findings{job=%q,cluster=%q,code=%q}\" $labels.job $labels.cluster $labels.code | query }}{{ "{{" }} . | first | label \"instance\" }}{{ "{{" }} end }}"
+            manual: "docs/reference/findings.md#{{ "{{" }} $labels.code }}"
+            runbook: "Run `holdfast status` on the reporting host for the details and the remedy."
+        - alert: HoldfastAdvice
+          expr: "max by (job, cluster, code) (\n  holdfast_findings{\n    severity!~\"degraded|down\",\n    code!~\"certificate-expiring|no-spare-voter|recovery-possible|service-pending|speakers-unreachable\",\n    code!~\"first-api-server|no-pool|nothing-served|other-load-balancer|too-few-voters\"\n  }\n) > 0\n"
+          for: "15m"
+          labels:
+            severity: warning
+          annotations:
+            summary: "The finding {{ "{{" }} $labels.code }} needs attention"
             description: "Reported by {{ "{{" }} with printf \"holdfast_findings{job=%q,cluster=%q,code=%q}\" $labels.job $labels.cluster $labels.code | query }}{{ "{{" }} . | first | label \"instance\" }}{{ "{{" }} end }}"
             manual: "docs/reference/findings.md#{{ "{{" }} $labels.code }}"
             runbook: "Run `holdfast status` on the reporting host for the details and the remedy."

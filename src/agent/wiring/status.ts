@@ -14,6 +14,7 @@ import { firstServerMark } from '../../config/paths.ts';
 import { version } from '../../config/version.ts';
 import { Monitors } from '../../events/agent/monitors.ts';
 import { HttpServer } from '../../http/server.ts';
+import { ServiceConflicts } from '../../http/service-conflicts.ts';
 import { BareVips } from '../../lb/agent/bare-vips.ts';
 import { awaitedDistribution, awaitFirstServer } from '../../lb/agent/first-server.ts';
 import { hasForeignProgram } from '../../linux/host/link-programs.ts';
@@ -46,6 +47,10 @@ export function wireSources(c: Components): FactSources {
   const settings = wireHostSettings(c);
   const podRange = wirePodRange(c);
   const bareVips = c.deps.config.role === 'voter' ? new BareVips(hasListener) : null;
+  const serviceConflicts = new ServiceConflicts(() => [
+    ...c.member.serviceVips.alarms(),
+    ...c.services.probes.alarms(),
+  ]);
   return {
     clock,
     version,
@@ -77,8 +82,8 @@ export function wireSources(c: Components): FactSources {
     ],
     observed: (address) => c.reachability.seen(address),
     unreached: () => c.member.unreached.reason,
-    conflicts: () => c.vips.conflicts(),
-    isContested: () => c.vips.alarms().length > 0,
+    conflicts: () => c.vips.conflicts() + serviceConflicts.count(),
+    isContested: () => c.vips.alarms().length > 0 || serviceConflicts.isContested(),
     certificateEnds: () => c.credentials.renewal.certificate.notAfterMs,
     caEnds: () => c.credentials.caEnds(),
     availability: () => c.monitors.availability,
@@ -183,6 +188,8 @@ function wireFindingsSender(c: Components): (guards: readonly GuardStatus[]) => 
   return (current) => {
     guards = current;
     c.nft.poll();
+    // Counts the conflicts over Service VIPs that begin and end between two scrapes.
+    c.sources.conflicts();
     checkSavedTables();
     check();
   };

@@ -122,6 +122,26 @@ scenario('the hosts are partitioned, and the VIP has no holder', async ({ lab })
   await prometheus.fires('HoldfastAddressHeldByNobody', general);
 });
 
+scenario('Prometheus cannot scrape the holder, and then the VIP really fails', async (scene) => {
+  const { lab, servers } = scene;
+  const holder = await scene.holder();
+  const rule = `ip daddr ${holder.address} tcp dport 7444 reject with tcp reset`;
+  const chain = `chain output { type filter hook output priority 0; ${rule}; }`;
+  const nft = ['ip', 'netns', 'exec', lab.client.namespace, 'nft'];
+  await must([...nft, '-f', '-'], { input: `table ip blind { ${chain}; }\n` });
+  try {
+    await prometheus.fires('HoldfastTargetDown');
+    await servers[1]?.setMode('refuse');
+    await prometheus.fires('HoldfastTargetDown', 'HoldfastBackendDown', general);
+    await servers[1]?.setMode('ok');
+    await prometheus.fires('HoldfastTargetDown');
+    await lab.switch.partition(lab.hosts.map(({ name }) => [name]));
+    await prometheus.fires('HoldfastTargetDown', 'HoldfastAddressHeldByNobody', general);
+  } finally {
+    await must([...nft, 'delete', 'table', 'ip', 'blind']);
+  }
+});
+
 scenario('a switch drops all ARP requests for the VIP', async (scene) => {
   const { lab } = scene;
   const successor = await another('voter', scene);

@@ -14,7 +14,11 @@ import {
 } from '../../../src/cli/setup/distribution.ts';
 import { untilServing } from '../../../src/cli/setup/start.ts';
 import type { Context } from '../../../src/cli-common/context.ts';
-import { apiEndpointOf, distributionNamed, distributions } from '../../../src/cluster/distributions.ts';
+import {
+  apiEndpointOf,
+  distributionNamed,
+  distributions,
+} from '../../../src/cluster/distributions.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { readEnvironment } from '../../../src/config/env.ts';
@@ -57,7 +61,9 @@ test('the next steps name the VIP, and do not install a distribution that runs',
 });
 
 function stepsFor(name: string, vip: string, advertise: string, isFirst: boolean): string {
-  const frontends = [{ name: 'kube-apiserver', vip, port: 6443, backends: { members: { port: 6443 } } }];
+  const frontends = [
+    { name: 'kube-apiserver', vip, port: 6443, backends: { members: { port: 6443 } } },
+  ];
   const { spec } = parseSpecDocument(
     { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { vips: [{ address: vip }], frontends } },
     { unsupportedDataPath: () => null },
@@ -69,7 +75,10 @@ function stepsFor(name: string, vip: string, advertise: string, isFirst: boolean
 test('the steps for kubeadm enable IP forwarding first, which kubeadm requires', () => {
   for (const isFirst of [true, false]) {
     const steps = stepsFor('kubeadm', '10.0.0.100', '10.0.0.11:7443', isFirst);
-    assert.match(steps, /^ {2}sysctl -w net.ipv4.ip_forward=1 > \/etc\/sysctl.d\/\S+\n {2}kubeadm /m);
+    assert.match(
+      steps,
+      /^ {2}sysctl -w net.ipv4.ip_forward=1 > \/etc\/sysctl.d\/\S+\n {2}kubeadm /m,
+    );
     assert.doesNotMatch(steps, /IPv6|advertise/);
   }
 });
