@@ -60,6 +60,10 @@ export interface DoctorFacts extends AgentFacts {
   readonly podBridge?: string | null;
   /** An interface whose subnet contains another member. */
   readonly sharedLan?: string | undefined;
+  /** The addresses that the API server and etcd on this host advertise as their own. */
+  readonly advertisedAddresses?: readonly string[];
+  /** Whether this host has a default route for IPv6, and none for IPv4. */
+  readonly routesOnlyIpv6?: boolean;
   /** Whether this host's kubelet chooses its node IP by itself, and chooses an IPv6 address. */
   readonly kubeletPicksIpv6?: boolean;
   readonly ipForward: boolean;

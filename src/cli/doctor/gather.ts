@@ -61,7 +61,7 @@ import { apiServerOf } from './api-server.ts';
 import type { CertificateFacts, DiskFacts, DoctorFacts, Found, VipFacts } from './facts.ts';
 import { openChains } from './firewall.ts';
 import { gatherDeadNodes } from './gather-dead-nodes.ts';
-import { kubeletPicksIpv6 } from './kubelet.ts';
+import { advertisedAddresses, kubeletPicksIpv6, routesOnlyIpv6 } from './kubelet.ts';
 import { patiently } from './patience.ts';
 import { otherReplyLink } from './return-path.ts';
 
@@ -158,6 +158,8 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     conntrack: conntrack(),
     ...(await kubeIpvsArp()),
     podBridge: bridgeBeforePods((document?.members ?? []).map(({ address }) => hostOf(address))),
+    advertisedAddresses: advertisedAddresses(),
+    routesOnlyIpv6: routesOnlyIpv6(host.links),
     kubeletPicksIpv6: kubeletPicksIpv6(host.links),
     ipForward: settingOf(FORWARDING[4]) !== '0',
     ip6Forward: ![null, '0'].includes(settingOf(FORWARDING[6])),

@@ -124,6 +124,7 @@ function vipChecks(vip: VipFacts, facts: DoctorFacts): readonly Check[] {
     ...arpChecks(vip, facts),
     ...returnPathChecks(vip),
     ...nodeIpChecks(vip, facts),
+    ...advertiseChecks(vip, facts),
   ];
 }
 
@@ -140,6 +141,23 @@ function nodeIpChecks(
   const hint =
     "set kubelet's --node-ip, and for Calico IP_AUTODETECTION_METHOD=kubernetes-internal-ip";
   return [warn('vip-node-ip', message, hint)];
+}
+
+/**
+ * kubeadm takes an interface's first address for the host's own, and on the holder an IPv6 VIP
+ * comes first. The API server and etcd then advertise an address that moves to other hosts.
+ */
+function advertiseChecks({ address }: VipFacts, facts: DoctorFacts): readonly Check[] {
+  if (ipFamily(address) !== 6) return [];
+  const flag = "this host's own address as --apiserver-advertise-address";
+  if (facts.advertisedAddresses?.includes(address)) {
+    const message = `the API server or etcd advertises the VIP ${address} as this host's address`;
+    return [warn('vip-advertised', message, `set this node up again, and give kubeadm ${flag}`)];
+  }
+  const isAwaited = 'value' in facts.status && facts.status.value?.waitingFor != null;
+  if (!isAwaited || facts.routesOnlyIpv6 !== true) return [];
+  const message = `Kubernetes can take the VIP ${address} for this host's own address`;
+  return [warn('vip-advertised', message, `give kubeadm ${flag}, and the kubelet as --node-ip`)];
 }
 
 /** Checks for address conflicts: only the holder may reply for a VIP. */
