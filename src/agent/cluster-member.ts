@@ -110,6 +110,7 @@ export class ClusterMember {
       marginMs: AGENT_MARGIN_MS,
       vip: this.vips,
       problem: (state) => this.vips.place(state),
+      misplacement: () => this.vips.misplacement(),
       impairment: () => this.vips.impairment() ?? this.unreached.reason,
       routeRank: () => deps.routing?.ranks().controlPlane,
     });
@@ -208,7 +209,7 @@ export class ClusterMember {
     this.node.onView(({ role }) => {
       // A candidate probes whether another host already answers for the VIPs. The probe is sent
       // right after this turn of the event loop. Any earlier, it would delay the vote requests. Any
-      // later, a sole voter would already have won and claimed the VIPs.
+      // later, a first claim would have to wait for the replies.
       const campaigns = role === 'pre-candidate' || role === 'candidate';
       if (campaigns) afterTurn(() => this.vips.probeForConflicts());
     });

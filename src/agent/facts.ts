@@ -177,7 +177,7 @@ export function localFacts(
 
 function localVips({ vip, placed, observed, availability }: LocalSources): readonly LocalVip[] {
   const views = new Map(vip.view().map((view) => [view.address, view]));
-  return placed().map(({ address, interface: link, from, problem }) => {
+  return placed().map(({ address, interface: link, from, problem, heldBack }) => {
     const view = views.get(address);
     return {
       address,
@@ -185,7 +185,7 @@ function localVips({ vip, placed, observed, availability }: LocalSources): reado
       interfaceFrom: from,
       heldHere: view?.heldHere ?? false,
       sinceWallMs: view?.sinceWallMs ?? null,
-      reason: view?.reason ?? problem ?? 'not checked yet',
+      reason: view?.reason ?? problem ?? heldBack ?? 'not checked yet',
       ...(problem !== null && { problem }),
       observed: observed(address),
       unanswered: availability?.().of(address) ?? null,
@@ -211,14 +211,13 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
   const isLeader = view.role === 'leader';
   const observers = new Map(status.vips.map(({ address, observedBy }) => [address, observedBy]));
   const vip = from.vip.counters();
-  // A VIP that should get its address by DHCP, but has no DHCP lease, must still appear in the
+  // A VIP that has no DHCP lease, or that is left to another device, must still appear in the
   // metrics. Otherwise no alert would fire for it.
-  const unleased = unleasedVips(view.state).map((address) => ({
-    address,
-    heldHere: false,
-    transitions: 0,
-  }));
-  const isUnleased = (address: string): boolean => unleased.some((it) => it.address === address);
+  const unleased = new Set(unleasedVips(view.state));
+  const views = from.vip.view();
+  const all = new Set([...unleased, ...local.vips.map(({ address }) => address)]);
+  for (const { address } of views) all.delete(address);
+  const unheld = [...all].map((address) => ({ address, heldHere: false, transitions: 0 }));
   const ecmp = new Set(view.state.spec.vips.flatMap((each) => (each.ecmp ? each.address : [])));
   const lb = from.lb.counters();
   const unbalanced = unbalancedNames(view.state.spec);
@@ -244,14 +243,14 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
     findings: status.findings,
     certificateEndsWallMs: from.certificateEnds(),
     awaitsFirstServer: from.awaitsFirstServer(),
-    vips: [...from.vip.view(), ...unleased].map(({ address, heldHere, transitions }) => ({
+    vips: [...views, ...unheld].map(({ address, heldHere, transitions }) => ({
       address,
       // Several members hold an ECMP VIP at once, but only the leader reports it as held. So if the
       // sum of this metric over all members exceeds 1, that always means that a VIP wrongly has two
       // holders.
       heldHere: heldHere && (isLeader || !ecmp.has(address)),
       transitions,
-      isReached: isUnleased(address) ? false : (observers.get(address)?.[from.name] ?? null),
+      isReached: unleased.has(address) ? false : (observers.get(address)?.[from.name] ?? null),
       unanswered: from.availability().shares(address),
     })),
     ...(status.services && { services: status.services }),
@@ -260,7 +259,7 @@ export function httpFacts(from: FactSources, frontends?: LocalFacts['frontends']
         (address) => view.state.services?.allocations.get(address) ?? [],
       ),
       ...vipsWithServices(view.state).filter(({ address }) =>
-        from.vip.view().some((it) => it.heldHere && it.address === address),
+        views.some((it) => it.heldHere && it.address === address),
       ),
     ],
     ...(status.bgp && { bgpSessions: status.bgp.sessions }),

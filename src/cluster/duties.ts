@@ -42,6 +42,11 @@ export interface DutiesDeps {
   /** Why this host cannot hold the VIPs; null if it can. */
   readonly problem: (state: ClusterState) => string | null;
   /**
+   * Why some VIP lacks its interface here, or null. Such a host is no successor, and hands over if
+   * it can. If no other member is eligible either, it still holds the other VIPs.
+   */
+  readonly misplacement?: () => string | null;
+  /**
    * Why this host can hold only some of the VIPs, or null. Such a host stays leader only while no
    * other member could hold all of them.
    */
@@ -132,7 +137,8 @@ export class Duties implements LeaseSink {
 
   #checkHost(view: ClusterView): void {
     this.#self = { marginMs: this.#deps.marginMs, problem: this.#deps.problem(view.state) };
-    const eligibility = eligibilityOf(view, this.#self);
+    const problem = this.#self.problem ?? this.#deps.misplacement?.() ?? null;
+    const eligibility = eligibilityOf(view, { ...this.#self, problem });
     const reason = eligibility.eligible ? this.#deps.impairment?.() : null;
     const routeRank = this.#deps.routeRank?.();
     this.#node?.setEligibility({

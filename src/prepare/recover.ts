@@ -11,7 +11,7 @@ import { CLOCK_DRIFT } from '../cluster/timing/timing.ts';
 import { type Paths, rejoinMark } from '../config/paths.ts';
 import { lockNamespace } from '../linux/process/netns-lock.ts';
 import { readPki } from '../pki/files.ts';
-import { noteDiverged, noteRollback } from '../storage/aside.ts';
+import { forgetRecentVips, noteDiverged, noteRollback } from '../storage/aside.ts';
 import type { StoreContents } from '../storage/log-storage.ts';
 import { readOffline } from '../storage/read-offline.ts';
 import { rewriteLog } from '../storage/rewrite.ts';
@@ -62,6 +62,7 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
     );
     noteDiverged(paths.raft, false);
     noteRollback(paths.dataDir, null);
+    forgetRecentVips(paths.dataDir);
     return {
       clusterId: state.clusterId,
       clusterName: state.clusterName,

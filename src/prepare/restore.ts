@@ -22,7 +22,7 @@ import type { Ca } from '../pki/ca.ts';
 import { systemCrypto } from '../pki/crypto.ts';
 import { readPki } from '../pki/files.ts';
 import { createKey } from '../pki/issue.ts';
-import { noteRollback } from '../storage/aside.ts';
+import { forgetRecentVips, noteRollback } from '../storage/aside.ts';
 import { createDataDir } from '../storage/data-dir.ts';
 import { decodeSnapshotFile, type SnapshotFile } from '../storage/snapshot-file.ts';
 import { verifyMembersFenced } from './fencing.ts';
@@ -126,6 +126,7 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
       promiseMaxMs,
     });
     noteRollback(paths.dataDir, null);
+    forgetRecentVips(paths.dataDir);
     await finishNode(paths);
     const others = state.members.filter(({ name }) => name !== node.name);
     return {

@@ -4,9 +4,11 @@
  *   cluster, so that `status` can report that even while no agent runs.
  * - `moved` is created by an operator who has moved the data to this machine. It confirms that the
  *   previous machine is permanently off.
+ * - `recent-vips` says when the cluster last held each control-plane VIP (vip/recent-vips.ts).
  */
 
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { optionalText } from '../base/optional-files.ts';
 
@@ -18,9 +20,10 @@ const WORD = 'moved';
  * and fail in the same way.
  */
 const ROLLBACK = 'rolled-back';
+const RECENT_VIPS = 'recent-vips';
 
 /** The names of these files, for wiping a node. */
-export const asideFiles: readonly string[] = [NOTE, WORD, ROLLBACK];
+export const asideFiles: readonly string[] = [NOTE, WORD, ROLLBACK, RECENT_VIPS];
 
 /** Why the last agent did not participate, in one line; null if it did. */
 export function asideReason(dataDir: string): string | null {
@@ -62,6 +65,29 @@ export function noteDiverged(raftDir: string, isDiverged: boolean): void {
   write(join(raftDir, DIVERGED), isDiverged ? 'see `holdfast status`' : null);
 }
 
+/**
+ * The file `recent-vips`, which is written in the background. A failed or torn write only makes the
+ * next claim a first claim.
+ */
+export function recentVipsFile(dataDir: string): {
+  read(): string | null;
+  write(text: string): void;
+} {
+  const path = join(dataDir, RECENT_VIPS);
+  let writes: Promise<void> = Promise.resolve();
+  return {
+    read: () => read(path),
+    write(text) {
+      writes = writes.then(() => writeFile(path, text, { mode: 0o600 })).catch(() => undefined);
+    },
+  };
+}
+
+/** Call this if the hosts that last held the VIPs are no longer known to this member. */
+export function forgetRecentVips(dataDir: string): void {
+  write(join(dataDir, RECENT_VIPS), null);
+}
+
 function write(path: string, reason: string | null): void {
   try {
     if (reason !== null) writeFileSync(path, `${reason}\n`, { mode: 0o600 });
@@ -82,9 +108,10 @@ export function moveMarkerPath(dataDir: string): string {
  * that it confirms only one move.
  */
 export function consumeMoveMarker(dataDir: string): boolean {
-  const reported = read(moveMarkerPath(dataDir)) !== null;
-  if (reported) rmSync(moveMarkerPath(dataDir), { force: true });
-  return reported;
+  if (read(moveMarkerPath(dataDir)) === null) return false;
+  forgetRecentVips(dataDir);
+  rmSync(moveMarkerPath(dataDir), { force: true });
+  return true;
 }
 
 function read(path: string): string | null {

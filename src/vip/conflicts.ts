@@ -51,10 +51,10 @@ export interface ConflictDeps {
    */
   readonly isSoleVoter: () => boolean;
   /**
-   * Whether this host's conflict probe is running. The previous holder may answer that probe, and
+   * Whether this host is probing the VIP. The previous holder may answer that probe, and
    * its answer must not count as a member's claim.
    */
-  readonly isProbing: () => boolean;
+  readonly isProbing: (address: string) => boolean;
   /** Announces the VIP again. */
   readonly defend: (address: string) => void;
   /** Asks whether the VIPs are still in use. Runs before a hold-off or a yield ends. */
@@ -138,7 +138,7 @@ export class Conflicts {
     if (this.#stopped || this.#deps.isOwn(mac)) return;
     const member = this.#deps.memberOf(mac);
     if (member === null) this.#claimedByNonMember(address, mac);
-    else if (this.#deps.holds(address) && !this.#deps.isProbing())
+    else if (this.#deps.holds(address) && !this.#deps.isProbing(address))
       this.#claimedByMember(address, mac, member);
   }
 

@@ -364,7 +364,10 @@ export class VipReconciler {
     // after each batch.
     const keeps = this.isWithdrawing && leaving.every(memberOf(this.#outgoing));
     this.#outgoing = keeps ? this.#outgoing.filter((vip) => !isDesired(vip)) : leaving;
-    return [...vips, ...awaited, ...this.#outgoing];
+    // Sorted, because nftables would rebuild its fence whenever an awaited VIP became desired.
+    return [...vips, ...awaited, ...this.#outgoing].sort((a, b) =>
+      a.address < b.address ? -1 : 1,
+    );
   }
 
   #leaving(): readonly VipPlacement[] {

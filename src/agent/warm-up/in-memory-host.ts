@@ -96,7 +96,13 @@ export function inMemoryHost(address: string): InMemoryHost {
       problem: () => null,
       gaps: () => [],
     },
-    link: { send: () => ({ ok: true }), probe: () => Promise.resolve(new Map()) },
+    link: {
+      send: () => ({ ok: true }),
+      probe: async (_name, { onRepliesRead }) => {
+        onRepliesRead?.();
+        return new Map();
+      },
+    },
     source: { listen: () => undefined, forget: () => undefined, close: () => undefined },
     config: { interface: null, interfaces: {} },
   };

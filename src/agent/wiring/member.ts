@@ -29,7 +29,7 @@ import { readMigration } from '../../migration/record.ts';
 import { createRouting } from '../../routing/agent/create-routing.ts';
 import type { Routing } from '../../routing/agent/routing.ts';
 import { httpGet } from '../../services/holder/proxy-probes.ts';
-import { hasDiverged, noteDiverged } from '../../storage/aside.ts';
+import { hasDiverged, noteDiverged, recentVipsFile } from '../../storage/aside.ts';
 import { connectOnce, Reachability } from '../../vip/agent/reachability.ts';
 import { probeCodec, unsolicitedClaimant } from '../../vip/frames.ts';
 import { pacedLink } from '../../vip/paced-link.ts';
@@ -114,6 +114,7 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     source: createClaimSource(clock, unsolicitedClaimant),
     openClaimSource: () => createClaimSource(clock, unsolicitedClaimant),
     unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
+    recentFile: config.role === 'voter' ? recentVipsFile(paths.dataDir) : undefined,
     transport: {
       send: (message) => c.rpc.transport.send(c.standby.mark(message)),
       setPeers: (peers) => c.addresses.setPeers(peers),
@@ -222,6 +223,7 @@ export function wireReachability(c: Components, link: AnnounceLink): Reachabilit
     node: c.node,
     vips: () => c.vips.exclusive(),
     onLink: () => c.vips.onLink(),
+    onHeld: (address) => c.vips.noteHeld(address),
     links: () => c.table.links(),
     connect: (address, port, timeoutMs) => connectOnce(clock, address, port, timeoutMs),
     report: (report) => {

@@ -74,6 +74,7 @@ export function wireRpc(c: Components): Rpc {
     vipProblem: (address) =>
       subnetProblem(address, c.table.links()) ??
       memberAddressProblem(address, c.addresses.locate(c.node.view().state.members)),
+    findUsed: (vips) => c.vips.findUsed(vips),
     endpointOf: (member) => c.addresses.endpointOf(member),
   };
   return new Rpc({

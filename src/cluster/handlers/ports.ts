@@ -17,12 +17,17 @@ import type {
 import type { CertificateSigner, Crypto } from '../ports.ts';
 import type { ServiceProbeOperations } from '../service-probes.ts';
 import type { ParseOptions } from '../spec/contradictions.ts';
+import type { VipSpec } from '../spec/spec.ts';
 import type { LocalFacts } from '../status/local-facts.ts';
 import type { Observations } from '../status/observations.ts';
 
 export interface ControlPorts extends ParseOptions {
   /** Resolves when the cluster is ready to work on a large spec without delaying the lease. */
   readonly expectLargeSpec?: () => Promise<void>;
+  /** Probes new VIPs by ARP or NDP, and resolves with those for which a non-member replies. */
+  readonly findUsed?: (
+    vips: readonly VipSpec[],
+  ) => Promise<readonly { readonly address: string; readonly mac: string }[]>;
   readonly node: ClusterNode;
   readonly clock: Clock;
   readonly crypto: Crypto;

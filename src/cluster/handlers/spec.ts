@@ -10,6 +10,7 @@ import { buildingDocument } from '../spec/document.ts';
 import { sessionRestartWarnings } from '../spec/graceful-restart.ts';
 import { resourcesOf, withoutResources, withResources } from '../spec/ownership.ts';
 import { isLargeDocument, parsingSpec } from '../spec/parse.ts';
+import type { Spec } from '../spec/spec.ts';
 import { memberAddressProblem, vipProblem } from '../spec/vip-address.ts';
 import { findVip } from '../spec/vip-index.ts';
 import type { ControlPorts } from './ports.ts';
@@ -39,7 +40,8 @@ export async function applySpec(
   const options = { ...ports, vipProblem };
   if (isLargeDocument(request.document)) await ports.expectLargeSpec?.();
   const parsed = await inSlices(ports.clock, parsingSpec(request.document, options));
-  // Parsing a large spec takes several turns of the event loop, and the leader may have changed
+  await refuseUsedVips(ports, parsed.spec);
+  // Parsing and probing take several turns of the event loop, and the leader may have changed
   // meanwhile.
   requireLeader(ports);
   for (let attempt = 1; ; attempt++) {
@@ -88,6 +90,20 @@ function newVipProblem(ports: ControlPorts, address: string): string | null {
     ports.vipProblem?.(address) ??
     null
   );
+}
+
+/** Refuses a new VIP that a device already uses, because its claim would cut that device off. */
+async function refuseUsedVips(ports: ControlPorts, { vips }: Spec): Promise<void> {
+  const before = stateOf(ports).spec.vips;
+  const added = vips.filter(({ address }) => findVip(before, address) === undefined);
+  const [used] = (await ports.findUsed?.(added)) ?? [];
+  if (used === undefined) return;
+  throw new OperatingError({
+    code: 'vip-in-use',
+    message: `the VIP ${used.address} answers already, from ${used.mac}; nothing was changed`,
+    hint: 'choose a free address, or first remove this one from the device with that MAC address',
+    facts: { vip: used.address, mac: used.mac },
+  });
 }
 
 function refuseUnconfirmed(reasons: readonly string[]): void {

@@ -5,22 +5,23 @@
  * - {@link Conflicts} listens for other hosts' claims of a VIP.
  *
  * The cluster state tells both detectors which MAC addresses belong to members, and gives each
- * VIP's `onConflict` policy. See rules R7 and R12 in docs/design/lease.md.
+ * VIP's `onConflict` policy. A reply to the probe blocks the first claim of that one VIP, but not
+ * its failover ({@link RecentVips}). See rules R7 and R12 in docs/design/lease.md.
  */
 
 import type { Alarm } from '../../base/alarm.ts';
-import type { Clock, Millis } from '../../base/clock.ts';
+import type { Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import { findVip } from '../../cluster/spec/vip-index.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import { timingOf } from '../../cluster/timing/timing.ts';
 import type { ClusterView } from '../../cluster/view.ts';
 import { ConflictProbe } from '../conflict-probe.ts';
-import { Conflicts } from '../conflicts.ts';
-import type { AnnounceLink, ClaimSource, Link, VipPlacement } from '../ports.ts';
+import { type ConflictPolicy, Conflicts } from '../conflicts.ts';
+import type { AnnounceLink, Claim, ClaimSource, Link, VipPlacement } from '../ports.ts';
+import { RecentVips, type RecentVipsDeps } from '../recent-vips.ts';
 
-export interface ClaimantDeps {
-  readonly clock: Clock;
+export interface ClaimantDeps extends RecentVipsDeps {
   readonly log: Logger;
   readonly link: AnnounceLink;
   readonly source: ClaimSource;
@@ -30,52 +31,49 @@ export interface ClaimantDeps {
    * after a heartbeat. A lease lasts about as long.
    */
   readonly promiseMs: () => Millis;
-  readonly holds: (address: string) => boolean;
   /** Announces a held VIP again. */
   readonly defend: (address: string) => void;
   /** Called when a conflict begins or ends, which can change what this host may hold. */
   readonly onChange: () => void;
-  /** Called when {@link Claimants.awaitsReplies} becomes false. */
+  /** Called when the replies that a probe got at once have been read. */
   readonly onRepliesRead: () => void;
 }
 
 export class Claimants {
+  readonly recent: RecentVips;
   readonly #deps: ClaimantDeps;
   readonly #probe: ConflictProbe;
   readonly #conflicts: Conflicts;
   #vips: readonly VipPlacement[] = [];
-  #ownMacs: ReadonlySet<string> = new Set();
+  #links: readonly Link[] = [];
 
   constructor(deps: ClaimantDeps) {
-    const { clock, log, link, holds, defend, onChange, onRepliesRead } = deps;
     this.#deps = deps;
+    this.recent = new RecentVips(deps);
     const term = (): number => deps.view().term;
     this.#probe = new ConflictProbe({
-      clock,
-      link,
-      log,
-      holds,
+      ...deps,
       term,
-      onChange,
-      onRepliesRead,
+      vips: () => this.#vips,
+      linkLocalOf: (name) =>
+        this.#links
+          .find((link) => link.name === name)
+          ?.addresses.find(({ address }) => address.startsWith('fe80:'))?.address,
+      blocks: (address) => !this.#isDefended(address),
       known: () => this.#known(),
     });
     this.#conflicts = new Conflicts({
-      clock,
-      log,
-      holds,
+      ...deps,
       term,
-      defend,
-      onChange,
       // A holder that was paused, such as a virtual machine, resumes with the lease that it had
       // before the pause. With `timing: auto`, the cluster may have switched to shorter leases
       // since. So allow at least for a lease of the slow timing profile `wan`.
       staleLeaseMs: () => Math.max(deps.promiseMs(), timingOf('wan').promiseMs),
       isSoleVoter: () => deps.view().state.members.filter(votes).length === 1,
-      isOwn: (mac) => this.#ownMacs.has(mac),
+      isOwn: (mac) => this.#links.some((link) => link.mac === mac),
       memberOf: (mac) => this.#memberOf(mac),
-      policyOf: (address) => findVip(deps.view().state.spec.vips, address)?.onConflict ?? 'defend',
-      isProbing: () => this.#probe.isProbing,
+      policyOf: (address) => this.#policyOf(address),
+      isProbing: (address) => this.#probe.isProbing(address),
       probe: () => this.#probe.run(this.#vips),
     });
   }
@@ -88,8 +86,11 @@ export class Claimants {
   /** Listens for other hosts' claims of these VIPs, and stops listening for any other VIP. */
   listen(vips: readonly VipPlacement[], links: readonly Link[]): void {
     this.#vips = vips;
-    this.#ownMacs = new Set(links.flatMap(({ mac }) => (mac === null ? [] : [mac])));
-    this.#deps.source.listen(vips, (claim) => this.#conflicts.handleClaim(claim));
+    this.#links = links;
+    this.#deps.source.listen(vips, (claim) => {
+      if (this.#memberOf(claim.mac) !== null) this.recent.note(claim.address);
+      this.#conflicts.handleClaim(claim);
+    });
   }
 
   /**
@@ -114,16 +115,38 @@ export class Claimants {
   }
 
   /**
-   * Whether this host has sent a conflict probe, and has not yet read the replies that came back at
-   * once. It must not claim a VIP until it has read them.
+   * Probes the VIPs whose claim would be a first claim, and has not been put in doubt already.
+   *
+   * @param misplaced the VIPs whose interface is missing or down
    */
-  get awaitsReplies(): boolean {
-    return this.#probe.awaitsReplies;
+  probeFirstClaims(misplaced: ReadonlyMap<string, string>): void {
+    const isDue = ({ address }: VipPlacement): boolean =>
+      !this.recent.has(address) && !misplaced.has(address) && this.#probe.doubt(address) === null;
+    void this.#probe.run(this.#vips.filter(isDue));
   }
 
-  /** The conflict that forbids this host to hold any control-plane VIP, or null. */
+  /**
+   * Probes addresses that are about to enter the spec, and returns those that a non-member uses.
+   * The others need no second probe before their first claim.
+   */
+  async findUsed(vips: readonly VipPlacement[]): Promise<readonly Claim[]> {
+    const used: Claim[] = [];
+    for (const [address, [mac]] of await this.#probe.ask(vips)) {
+      if (mac === undefined) this.recent.note(address);
+      else used.push({ address, mac });
+    }
+    return used;
+  }
+
+  /** Why the probe keeps this host from claiming this one VIP, or null. */
+  heldBack(address: string): string | null {
+    const doubt = this.#probe.doubt(address);
+    return doubt === null || this.#isDefended(address) ? null : doubt;
+  }
+
+  /** The conflict with a member that forbids this host to hold any control-plane VIP, or null. */
   problem(): string | null {
-    return this.#probe.problem() ?? this.#conflicts.problem();
+    return this.#conflicts.problem();
   }
 
   /** Why this VIP is left to a non-member for now (`onConflict: yield`), or null if it is not. */
@@ -138,12 +161,28 @@ export class Claimants {
   stop(): void {
     this.#probe.stop();
     this.#conflicts.stop();
+    this.recent.stop();
     this.#deps.source.close();
   }
 
+  #policyOf(address: string): ConflictPolicy {
+    return findVip(this.#deps.view().state.spec.vips, address)?.onConflict ?? 'defend';
+  }
+
+  /** Whether this host would hold the VIP even if a non-member replied to a probe. */
+  #isDefended(address: string): boolean {
+    if (this.#deps.holds(address)) return true;
+    return this.recent.has(address) && this.#policyOf(address) === 'defend';
+  }
+
+  /**
+   * This member's own MACs are left out. A probe never reports a reply from this host, so such a
+   * reply comes from the machine of which this host is a copy.
+   */
   #known(): ReadonlySet<string> {
-    const { members, removedMacs } = this.#deps.view().state;
-    return new Set([...members.flatMap(({ macs }) => macs), ...removedMacs]);
+    const { state, selfId } = this.#deps.view();
+    const others = state.members.flatMap(({ id, macs }) => (id === selfId ? [] : macs));
+    return new Set([...others, ...state.removedMacs]);
   }
 
   #memberOf(mac: string): string | null {

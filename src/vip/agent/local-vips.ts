@@ -35,6 +35,7 @@ import type { ClusterView } from '../../cluster/view.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HostFence } from '../../linux/fence/host-fence.ts';
 import type { VipRouting } from '../../routing/agent/routing.ts';
+import { PROBING } from '../conflict-probe.ts';
 import { VipController, type VipCounters } from '../controller.ts';
 import { ExtraAnnouncements } from '../extra-announcements.ts';
 import { reaches } from '../interface-choice.ts';
@@ -42,6 +43,7 @@ import type {
   AddressTable,
   AnnounceLink,
   AnnouncerFactory,
+  Claim,
   ClaimSource,
   LeaseExtender,
   Link,
@@ -49,13 +51,14 @@ import type {
   VipTransition,
   VipView,
 } from '../ports.ts';
+import type { RecentVipsDeps } from '../recent-vips.ts';
 import { Admission } from './admission.ts';
 import { Claimants } from './claimants.ts';
 import { EcmpVips } from './ecmp-vips.ts';
 import { type PlacedVip, Places, placeVips } from './placement.ts';
 import { type UnmanagedDeps, UnmanagedVips } from './unmanaged.ts';
 
-export interface LocalVipsDeps {
+export interface LocalVipsDeps extends Pick<RecentVipsDeps, 'recentFile'> {
   readonly clock: Clock;
   readonly log: Logger;
   readonly config: Pick<AgentConfig, 'interface' | 'interfaces'>;
@@ -89,8 +92,6 @@ const POLL_FENCE_MS: Millis = 1_000;
 
 const NO_UNMANAGED_DEPS: UnmanagedDeps = { filesNaming: () => [], note: () => undefined };
 
-const PROBING = { hold: null, reason: 'probing for address conflicts' };
-
 /**
  * Invariants (test/conformance/vip-invariants.ts checks them for unit tests and the simulator):
  * - Each list of VIPs contains the next. `#placed` has no forbidden VIP. `#carried` has the placed
@@ -112,6 +113,8 @@ export class LocalVips implements VipHolder {
   #ecmpAddresses: ReadonlySet<string> = new Set();
   /** By address, why this host cannot announce a routed VIP. Rebuilt by each placement. */
   readonly #unannounced = new Map<string, string>();
+  /** By address, why a VIP has no working interface here. Rebuilt by each placement. */
+  readonly #misplaced = new Map<string, string>();
   readonly #claimants: Claimants;
   readonly #extra: ExtraAnnouncements;
   readonly #places: Places;
@@ -145,7 +148,7 @@ export class LocalVips implements VipHolder {
   /** Set by {@link retire}, and never cleared. */
   #retired = false;
   /**
-   * Set by {@link take} if this host has the lease, but must first read the replies to its conflict
+   * Set by {@link take} if this host has the lease, but a claim must wait for the replies to a
    * probe. Those replies cause another `take`, which clears the flag.
    */
   #awaitsProbe = false;
@@ -157,7 +160,7 @@ export class LocalVips implements VipHolder {
   #loggedProblem: string | null = null;
 
   constructor(deps: LocalVipsDeps) {
-    const { clock, log, table, fence, link, announcer, routing, source, view, onChange } = deps;
+    const { clock, log, table, fence, link, announcer, routing, onChange } = deps;
     this.#deps = deps;
     this.#places = new Places(clock);
     this.#unmanaged = new UnmanagedVips(deps.unmanaged ?? NO_UNMANAGED_DEPS);
@@ -181,13 +184,7 @@ export class LocalVips implements VipHolder {
     });
     this.#extra = new ExtraAnnouncements(clock, (address) => this.#vip.defend(address));
     this.#claimants = new Claimants({
-      clock,
-      log,
-      link,
-      source,
-      view,
-      onChange,
-      promiseMs: deps.promiseMs,
+      ...deps,
       holds: (address) => this.#vip.holds(address),
       defend: (address) => this.#extra.add([address], [0]),
       onRepliesRead: () => {
@@ -221,6 +218,7 @@ export class LocalVips implements VipHolder {
   /** Removes the VIPs that a killed agent may have left (R11), and starts to poll the fence. */
   start(): void {
     this.#vip.onChange(({ held, address }) => {
+      this.noteHeld(address);
       if (held) this.#claimants.claimed();
       else this.#unmanaged.released(address);
     });
@@ -269,16 +267,18 @@ export class LocalVips implements VipHolder {
   /** Claims or releases the exclusive VIPs, depending on whether the duty includes the lease. */
   take(duty: VipDuty): void {
     if (this.#retired) return;
+    this.#awaitsProbe = false;
+    if (duty.hold !== null) this.#claimants.probeFirstClaims(this.#misplaced);
     const { vips = [], waiting = [] } = Object.groupBy(
       this.exclusive().filter(
         ({ address }) => !this.#claimants.yielded(address) && !this.#ecmp.controller.holds(address),
       ),
       ({ address }) => (this.#mustWait(address, duty) ? 'waiting' : 'vips'),
     );
-    // This host sent a conflict probe when its election began. If a non-member has answered, the
-    // host must not claim (R7), so a new leader holds nothing until it has read the replies.
-    this.#awaitsProbe = duty.hold !== null && !this.#vip.holding() && this.#claimants.awaitsReplies;
-    const { hold, reason } = this.#awaitsProbe ? PROBING : duty;
+    this.#awaitsProbe = waiting.some(
+      ({ address }) => this.#claimants.heldBack(address) === PROBING,
+    );
+    const { hold, reason } = duty;
     this.#vip.set({ vips, awaited: [...this.#elsewhere(), ...waiting], hold, reason });
     if (this.#ecmpAddresses.size > 0) this.#holdEcmp();
   }
@@ -290,7 +290,8 @@ export class LocalVips implements VipHolder {
     // have this VIP. Keeping a held VIP for another turn is harmless, but this host must not newly
     // claim a VIP on the basis of the old spec.
     if (this.#isBehind && !this.#vip.holds(address, hold.epoch)) return true;
-    return this.#unannounced.has(address);
+    if (this.#misplaced.has(address) || this.#unannounced.has(address)) return true;
+    return this.#claimants.heldBack(address) !== null;
   }
 
   /**
@@ -361,8 +362,8 @@ export class LocalVips implements VipHolder {
   }
 
   /**
-   * Chooses the interface of each VIP. Returns why this host cannot hold the VIPs, such as an
-   * interface that is down, or null.
+   * Chooses the interface of each VIP. Returns why this host can hold none of the VIPs, such as
+   * their only interface being down, or null.
    */
   place(state: ClusterState): string | null {
     this.#isBehind = this.#mayPlaceLater(state);
@@ -397,6 +398,12 @@ export class LocalVips implements VipHolder {
     this.#isPlacing = this.#placed !== found;
     if (this.#isPlacing) this.#deps.placeLater();
     this.#carried = carriedOf(this.#placed);
+    this.#misplaced.clear();
+    for (const { address, problem } of this.#placed) {
+      if (problem !== null) this.#misplaced.set(address, problem);
+    }
+    // A VIP that a migration takes over has clients, so its claim must not wait for a probe.
+    for (const { address } of this.#awaited) this.noteHeld(address);
     const awaited = state.spec.vips.filter((vip) => vip.interface === nowhere);
     const later = awaited.map((vip) => ({ ...vip, interface: null }));
     this.#awaited = carriedOf(placeVips(later, links, config));
@@ -404,8 +411,13 @@ export class LocalVips implements VipHolder {
     this.#placeRouted(wanted);
     if (this.#placed.length > 0 && this.#unannounced.size === this.#placed.length)
       return this.impairment();
-    const misplaced = this.#placed.find(({ problem }) => problem !== null);
-    return misplaced?.problem ?? this.#claimants.problem();
+    const isLost = this.#misplaced.size === this.#placed.length;
+    return (isLost ? this.misplacement() : null) ?? this.#claimants.problem();
+  }
+
+  /** Why one of the VIPs has no working interface here, or null. */
+  misplacement(): string | null {
+    return this.#misplaced.values().next().value ?? null;
   }
 
   /** Whether some VIPs still wait for a later turn to get their interface. */
@@ -451,6 +463,18 @@ export class LocalVips implements VipHolder {
     this.#claimants.probe();
   }
 
+  /** The cluster holds this VIP, here or on another member, so its next claim is a failover. */
+  noteHeld(address: string): void {
+    this.#claimants.recent.note(address);
+  }
+
+  /** Probes VIPs that are about to enter the spec, and returns those that a non-member uses. */
+  findUsed(vips: readonly VipSpec[]): Promise<readonly Claim[]> {
+    const own = vips.filter((vip) => vip.interface !== nowhere);
+    const placed = placeVips(own, this.#deps.table.links(), this.#deps.config);
+    return this.#claimants.findUsed(carriedOf(placed.filter((it) => !it.isRouted && !it.problem)));
+  }
+
   /** The VIPs that have an interface here. */
   carried(): readonly VipPlacement[] {
     return this.#carried;
@@ -472,7 +496,9 @@ export class LocalVips implements VipHolder {
   placed(): readonly PlacedVip[] {
     return this.#placed.map((vip) => {
       const problem = this.#claimants.yielded(vip.address) ?? this.#unannounced.get(vip.address);
-      return problem === undefined ? vip : { ...vip, problem };
+      if (problem !== undefined) return { ...vip, problem };
+      const heldBack = this.#claimants.heldBack(vip.address);
+      return heldBack === null ? vip : { ...vip, heldBack };
     });
   }
 

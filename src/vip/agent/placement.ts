@@ -21,6 +21,8 @@ export interface PlacedVip {
   readonly from: InterfaceSource;
   /** Why this host cannot hold the VIP now, such as an interface that is down, or null. */
   readonly problem: string | null;
+  /** Why the conflict probe keeps this host from claiming it. Relaying for a holder still works. */
+  readonly heldBack?: string;
   /** Set if clients reach the VIP only through a router, so ARP and NDP cannot find its holder. */
   readonly isRouted?: true;
   /** The tunnel in whose subnet the VIP lies, although it has been placed on another link. */

@@ -73,6 +73,8 @@ export interface ReachabilityDeps {
   readonly links: () => readonly Link[];
   /** Opens a TCP connection and closes it again. Resolves with the error, or null on success. */
   readonly connect: Connect;
+  /** Called when the leader has replied for a VIP, even if another host has replied too. */
+  readonly onHeld?: (address: string) => void;
   /** Sends the results to the leader. */
   readonly report: Operations['observe'];
 }
@@ -267,6 +269,10 @@ export class Reachability {
     const onLink = this.#onLink();
     const probed = new Set(onLink.map(({ address }) => address));
     const answers = await this.#resolve(onLink, view, { waitMs });
+    const leaderMacs = memberById(view.state, view.leader ?? '')?.macs ?? [];
+    for (const [address, replies] of answers) {
+      if (leaderMacs.some((mac) => replies.includes(mac))) this.#deps.onHeld?.(address);
+    }
     const frontends = Map.groupBy(
       view.state.spec.frontends.filter(isOpenToMembers),
       (it) => it.vip,

@@ -1,50 +1,110 @@
-/** A non-member has the VIP, so no member claims it until that host releases it. */
+/**
+ * The only voter starts while another host answers for its VIP. After a quick restart it takes the
+ * VIP back. After a long stop, a restore or a copy of its disk, it leaves the VIP to that host.
+ */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { statusOf } from '../harness/agent-view.ts';
+import { arping } from '../harness/client-view.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { metric, metricsOf } from '../harness/endpoints.ts';
-import { createLab } from '../harness/lab.ts';
+import type { Host } from '../harness/host.ts';
+import { createLab, type Lab } from '../harness/lab.ts';
 import { must } from '../harness/shell.ts';
 
-test('a leader does not claim a VIP that a non-member uses, and names that host', async () => {
-  const lab = await createLab({ hosts: 1 });
-  try {
-    const [host] = lab.hosts;
-    assert.ok(host !== undefined);
-    const cluster = await Cluster.initialise(lab, host);
-    await cluster.settled();
-    await host.stopAgent();
-    const atStranger = ['ip', '-n', lab.client.namespace, 'addr'];
-    await must([...atStranger, 'add', `${lab.vip}/24`, 'dev', 'eth0']);
+let lab: Lab;
+let voter: Host;
+let other: Host;
 
-    await host.startAgent();
-    const refused = await until(
-      async () => {
-        const status = await cluster.status(host);
-        return status.self.role === 'leader' && status.self.eligible === false ? status : undefined;
-      },
-      { what: 'the leader to notice the non-member host' },
-    );
-    assert.match(refused.self.reason, /a non-member host, 02:00:00:4d:00:[0-9a-f]{2}, answers for/);
-    assert.match(refused.warnings.join('\n'), /which is not a member/);
-    assert.equal(refused.vips[0]?.heldHere, false);
-    assert.match(
-      host.agentLog,
-      /vip\.stranger .*blocks=true term=\d+ reason="the address conflict blocks/,
-    );
-    assert.equal(metric(await metricsOf(host), 'holdfast_vip_conflicts_total'), 1);
-    assert.doesNotMatch(host.agentLog.split('vip.stranger').at(-1) ?? '', /vip\.claimed/);
+before(async () => {
+  lab = await createLab({ hosts: 2, ownClocks: true });
+  [voter, other] = lab.hosts as [Host, Host];
+  await (await Cluster.initialise(lab, voter, [], 'auto')).settled();
+});
+after(() => lab?.close());
 
-    await must([...atStranger, 'del', `${lab.vip}/24`, 'dev', 'eth0']);
-    await until(
-      async () => {
-        const status = await cluster.status(host);
-        return status.vips[0]?.heldHere === true ? true : undefined;
-      },
-      { what: 'the VIP to be claimed once the non-member host is gone' },
-    );
-  } finally {
-    await lab.close();
+function atDevice(verb: 'add' | 'del'): Promise<unknown> {
+  return must(['ip', '-n', lab.client.namespace, 'addr', verb, `${lab.vip}/24`, 'dev', 'eth0']);
+}
+
+async function untilHeld(host: Host): Promise<void> {
+  await until(async () => (await statusOf(host)).vips[0]?.heldHere === true, {
+    what: `${host.name} to claim the VIP`,
+  });
+}
+
+/** Starts an agent, and checks that it leads but leaves the VIP to `user`. */
+async function startsWithoutClaim(host: Host, user: Host): Promise<void> {
+  const from = host.agentLog.length;
+  await host.startAgent();
+  const says = `does not hold ${lab.vip}: a non-member host, ${user.mac}, answers for`;
+  const status = await until(
+    async () => {
+      const seen = await statusOf(host);
+      const isDecided = seen.vips[0]?.heldHere === true || seen.warnings.join().includes(says);
+      return isDecided && seen.cluster.quorum ? seen : undefined;
+    },
+    { what: `${host.name} to lead`, saw: () => host.agentLog.slice(from) },
+  );
+  assert.equal(status.verdict, 'down');
+  assert.deepEqual(await arping(host === voter ? other : lab.client, lab.vip), [user.mac]);
+  assert.match(host.agentLog.slice(from), /vip\.stranger .*blocks=true/);
+  assert.doesNotMatch(host.agentLog.slice(from), /vip\.claimed/);
+}
+
+test('a quick restart takes the VIP back from a device, and names the device', async () => {
+  await until(() => existsSync(join(voter.dataDir, 'recent-vips')), { what: 'the record' });
+  await atDevice('add');
+  for (const end of [() => voter.killAgent(), () => voter.stopAgent()]) {
+    await end();
+    await voter.startAgent();
+    await untilHeld(voter);
+    const says = `${lab.vip} is also in use by ${lab.client.mac}`;
+    await until(async () => (await statusOf(voter)).warnings.join().includes(says), { what: says });
   }
+});
+
+test('a start after a long stop leaves the address to the device until it is gone', async () => {
+  await voter.stopAgent();
+  voter.setWallClock(3_600);
+
+  await startsWithoutClaim(voter, lab.client);
+  const metrics = await metricsOf(voter);
+  assert.equal(metric(metrics, 'holdfast_vip_conflicts_total'), 1);
+  assert.equal(metric(metrics, 'holdfast_vip_held', [lab.vip]), 0);
+
+  await atDevice('del');
+  await untilHeld(voter);
+  await voter.stopAgent();
+  voter.setWallClock(0);
+});
+
+test('a copy of the disk does not take the VIP from the original', async () => {
+  await voter.startAgent();
+  await untilHeld(voter);
+  await voter.must(['snapshot', 'save', join(lab.directory, 'saved')]);
+  await voter.stopAgent();
+  await must(['cp', '-a', voter.dataDir, other.dataDir]);
+  await voter.startAgent();
+  await untilHeld(voter);
+  // The operator wrongly confirms that the original is off.
+  writeFileSync(join(other.dataDir, 'moved'), '');
+
+  await startsWithoutClaim(other, voter);
+});
+
+test('a restored cluster does not take the VIP from the running one', async () => {
+  // The restore is on a host that has just held the VIP itself.
+  await voter.stopAgent();
+  await untilHeld(other);
+  await until(() => existsSync(join(other.dataDir, 'recent-vips')), { what: 'the record' });
+  await other.stopAgent();
+  await other.must(['snapshot', 'restore', join(lab.directory, 'saved'), '--yes']);
+  await voter.startAgent();
+  await untilHeld(voter);
+
+  await startsWithoutClaim(other, voter);
 });

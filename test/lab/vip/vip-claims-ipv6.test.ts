@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { statusAfterYielding } from '../harness/agent-view.ts';
 import { cached, Dump } from '../harness/client-view.ts';
-import { lasting, monotonicMs, until } from '../harness/clock.ts';
+import { monotonicMs, until } from '../harness/clock.ts';
 import { metric, metricsOf } from '../harness/endpoints.ts';
 import { Forger } from '../harness/forger.ts';
 import { handsOver } from '../harness/hand-over.ts';
@@ -155,7 +155,7 @@ scenario('a switch that advertises a dead holder does not block a claim', async 
 
 scenario('the IPv6 VIP is defended against a non-member that keeps it', async (scene) => {
   const { lab, observer } = scene;
-  const [v4, v6] = vips(scene);
+  const [, v6] = vips(scene);
   const holder = await scene.holder();
   const atStranger = ['ip', '-n', lab.client.namespace, 'addr'];
   await must([...atStranger, 'add', `${v6}/64`, 'dev', 'eth0', 'nodad']);
@@ -165,13 +165,5 @@ scenario('the IPv6 VIP is defended against a non-member that keeps it', async (s
   });
   assert.equal((await scene.holder()).name, holder.name);
   assert.equal(observer.holder(v6), holder.name);
-
-  // The next leader cannot know which host was first, so it waits for the conflict to end.
-  await holder.killAgent();
-  await leaderWarns(scene, new RegExp(`${v6} is also in use by ${lab.client.mac}`));
-  await lasting(1_000);
-  for (const vip of [v4, v6]) assert.equal(observer.holder(vip), null);
   await must([...atStranger, 'del', `${v6}/64`, 'dev', 'eth0']);
-  for (const vip of [v4, v6]) await observer.waitForHolder(vip);
-  await holder.startAgent();
 });

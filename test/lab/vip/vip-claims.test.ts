@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { statusAfterYielding } from '../harness/agent-view.ts';
 import { cached, Dump } from '../harness/client-view.ts';
-import { lasting, monotonicMs, until } from '../harness/clock.ts';
+import { monotonicMs, until } from '../harness/clock.ts';
 import { metric, metricsOf } from '../harness/endpoints.ts';
 import { Forger } from '../harness/forger.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
@@ -176,7 +176,7 @@ scenario('a switch that replies for a dead holder does not block a claim', async
 });
 
 scenario('the VIP is defended against a non-member that keeps it', async (scene) => {
-  const { lab, observer, cluster } = scene;
+  const { lab } = scene;
   const holder = await scene.holder();
   const atStranger = ['ip', '-n', lab.client.namespace, 'addr'];
   await must([...atStranger, 'add', `${lab.vip}/24`, 'dev', 'eth0']);
@@ -188,16 +188,5 @@ scenario('the VIP is defended against a non-member that keeps it', async (scene)
   assert.equal((await scene.holder()).name, holder.name);
   const asked = await lab.host('n4').exec(['arping', '-c', '2', '-I', 'eth0', lab.vip]);
   assert.match(asked.stdout.toLowerCase(), new RegExp(holder.mac), 'arping hears the holder');
-
-  // The next leader cannot know which host was first, so it waits for the conflict to end.
-  await holder.killAgent();
-  await leaderSays(scene, 'the reason', ({ warnings }) => {
-    return warnings.join('\n').includes(`also in use by ${lab.client.mac}`);
-  });
-  await lasting(1_000);
-  assert.equal(observer.holder(lab.vip), null);
   await must([...atStranger, 'del', `${lab.vip}/24`, 'dev', 'eth0']);
-  await observer.waitForHolder(lab.vip);
-  await holder.startAgent();
-  await cluster.settled();
 });

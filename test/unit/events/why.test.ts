@@ -161,7 +161,6 @@ const cases: readonly Case[] = [
     state: 'has found a stranger who answers for it',
     stranger: true,
     vip: /^a non-member host, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
-    selfReason: /^a non-member host, 02:aa:00:00:00:01, answers for 10.0.0.100$/,
     warns: /is also in use by 02:aa:00:00:00:01, which is not a member/,
   },
   {
@@ -321,13 +320,15 @@ async function statusOf(row: Case): Promise<StatusDocument> {
     places().map((each) => ({
       ...each,
       problem: conflicts.yielded(each.address) ?? each.problem,
+      ...(row.stranger && { heldBack: rivals.doubt(each.address) ?? '' }),
     }));
-  const problem = (): string | null =>
-    places()[0]?.problem ?? rivals.problem() ?? conflicts.problem();
+  const problem = (): string | null => places()[0]?.problem ?? conflicts.problem();
   function decide(): void {
     const duty = assign(view, { marginMs: MARGIN_MS, problem: problem() }, clock.now()).vip;
-    const vips = placed().flatMap(({ address: each, interface: link }) =>
-      link === null || conflicts.yielded(each) !== null ? [] : [{ address: each, interface: link }],
+    const vips = placed().flatMap(({ address: each, interface: link, heldBack }) =>
+      link === null || heldBack || conflicts.yielded(each) !== null
+        ? []
+        : [{ address: each, interface: link }],
     );
     vip.set({ ...duty, vips });
   }
@@ -401,6 +402,9 @@ function claimants(row: Case, { clock, kernel, vip, onChange }: Wiring) {
     ...shared,
     link: kernel,
     known,
+    vips: () => [],
+    linkLocalOf: () => undefined,
+    blocks: () => true,
     onRepliesRead: () => undefined,
   });
   const conflicts = new Conflicts({

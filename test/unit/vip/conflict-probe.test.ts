@@ -1,21 +1,20 @@
-// A non-member's reply blocks a claim, but a member's stale reply does not.
+// A non-member's reply is a conflict, but a member's stale reply is not.
 
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { systemClock } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
-import { ConflictProbe } from '../../../src/vip/conflict-probe.ts';
-import { linesOf } from '../cluster/alarm-lines.ts';
+import { ConflictProbe, PROBING } from '../../../src/vip/conflict-probe.ts';
 
 const vip = { address: '10.0.0.100', interface: 'eth0' };
 const stranger = '02:aa:00:00:00:01';
 const member = '02:00:00:00:00:02';
 
-function stage(holds = false) {
+function stage() {
   let answers: readonly string[] = [];
   let again: (() => void) | null = null;
-  const state = { holds };
+  const sources: (string | undefined)[] = [];
   let changes = 0;
   const rivals = new ConflictProbe({
     clock: {
@@ -28,14 +27,17 @@ function stage(holds = false) {
     },
     link: {
       send: () => ({ ok: true }),
-      probe: async (_name, { addresses, onAnswer }) => {
+      probe: async (_name, { addresses, source, onAnswer }) => {
+        sources.push(source);
         for (const address of addresses) for (const mac of answers) onAnswer?.(address, mac);
         return new Map(addresses.map((address) => [address, answers]));
       },
     },
     log: silentLogger,
     known: () => new Set([member]),
-    holds: () => state.holds,
+    vips: () => [vip],
+    linkLocalOf: () => 'fe80::1',
+    blocks: () => true,
     term: () => 3,
     onChange: () => {
       changes++;
@@ -47,7 +49,7 @@ function stage(holds = false) {
   };
   return {
     rivals,
-    state,
+    sources,
     settle,
     changes: () => changes,
     answer: (...macs: string[]) => {
@@ -69,7 +71,7 @@ describe('ConflictProbe', () => {
     void rivals.run([vip]);
     await settle();
 
-    assert.equal(rivals.problem(), null);
+    assert.equal(rivals.doubt(vip.address), null);
     assert.equal(await again(), false);
   });
 
@@ -79,7 +81,7 @@ describe('ConflictProbe', () => {
     void rivals.run([vip]);
     await settle();
 
-    assert.equal(rivals.problem(), null);
+    assert.equal(rivals.doubt(vip.address), null);
     assert.deepEqual(rivals.alarms(), []);
   });
 
@@ -88,12 +90,15 @@ describe('ConflictProbe', () => {
     answer(member, stranger);
     void rivals.run([vip]);
     await settle();
-    assert.equal(rivals.problem(), `a non-member host, ${stranger}, answers for 10.0.0.100`);
+    assert.equal(
+      rivals.doubt(vip.address),
+      `a non-member host, ${stranger}, answers for 10.0.0.100`,
+    );
     assert.equal(changes(), 1);
 
     answer();
     assert.equal(await again(), true);
-    assert.equal(rivals.problem(), null);
+    assert.equal(rivals.doubt(vip.address), null);
     assert.equal(changes(), 2);
     assert.equal(await again(), false);
   });
@@ -112,19 +117,20 @@ describe('ConflictProbe', () => {
     answer(other);
     await again();
 
-    assert.equal(rivals.problem(), `a non-member host, ${other}, answers for 10.0.0.100`);
+    assert.equal(rivals.doubt(vip.address), `a non-member host, ${other}, answers for 10.0.0.100`);
     assert.equal(rivals.conflicts(), 2);
   });
 
   it('signals when the wait for prompt replies is over', async () => {
     let looked: (() => void) | undefined;
     let heard = 0;
-    const { rivals } = stage();
     const probe = new ConflictProbe({
       clock: systemClock(),
       log: silentLogger,
       known: () => new Set<string>(),
-      holds: () => false,
+      vips: () => [vip],
+      linkLocalOf: () => undefined,
+      blocks: () => true,
       term: () => 3,
       onChange: () => undefined,
       onRepliesRead: () => {
@@ -138,36 +144,22 @@ describe('ConflictProbe', () => {
         },
       },
     });
-    assert.equal(rivals.awaitsReplies, false);
+    assert.equal(probe.doubt(vip.address), null);
 
     void probe.run([vip]);
-    assert.equal(probe.awaitsReplies, true);
+    assert.equal(probe.doubt(vip.address), PROBING);
     looked?.();
     looked?.();
 
-    assert.equal(probe.awaitsReplies, false);
+    assert.equal(probe.doubt(vip.address), null);
     assert.equal(heard, 1);
   });
 
-  it('only raises the alarm where the VIP is held already', async () => {
-    const { rivals, settle, answer } = stage(true);
-    answer(stranger);
-    void rivals.run([vip]);
-    await settle();
+  it('probes IPv6 from the link-local address, so that no device replies to all hosts', async () => {
+    const { rivals, sources } = stage();
 
-    assert.equal(rivals.problem(), null);
-    assert.match(linesOf(rivals.alarms())[0] ?? '', /10\.0\.0\.100 is also in use by 02:aa/);
-  });
+    await rivals.run([vip, { address: 'fd00::100', interface: 'eth0' }]);
 
-  it('blocks a new claim while the conflict lasts', async () => {
-    const { rivals, state, settle, answer, again } = stage(true);
-    answer(stranger);
-    void rivals.run([vip]);
-    await settle();
-    state.holds = false;
-    await again();
-
-    assert.equal(rivals.problem(), `a non-member host, ${stranger}, answers for 10.0.0.100`);
-    assert.equal(rivals.conflicts(), 1, 'it is still the same one');
+    assert.deepEqual(sources, [undefined, 'fe80::1']);
   });
 });

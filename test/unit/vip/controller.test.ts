@@ -323,11 +323,7 @@ test('a VIP that is no longer desired is removed, and the others stay', () => {
 
   controller.set(leading(400, [B]));
 
-  assert.deepEqual(kernel.told(), [
-    'guard fd00::100@eth0 10.0.0.100@eth0',
-    'del 10.0.0.100',
-    'guard fd00::100@eth0',
-  ]);
+  assert.deepEqual(kernel.told(), ['del 10.0.0.100', 'guard fd00::100@eth0']);
   assert.equal(kernel.fenceIsOpen(), true);
   assert.deepEqual(kernel.ours(), [B]);
 });

@@ -51,7 +51,7 @@ test('a claim waits for prompt probe replies, and is then requested again', () =
 
   localVips.take(DUTY);
   assert.equal(localVips.vip.holds(VIP), false);
-  assert.match(localVips.vip.view()[0]?.reason ?? '', /probing for address conflicts/);
+  assert.match(localVips.placed()[0]?.heldBack ?? '', /probing for address conflicts/);
 
   look();
   assert.equal(changes(), 1);
