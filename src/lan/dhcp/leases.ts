@@ -46,6 +46,8 @@ interface Entry {
   /** Addresses declined since the last lease. */
   declined: number;
   readonly retry: Backoff;
+  /** The pool's interface has changed, and no server has confirmed the lease there yet. */
+  hasMoved?: boolean;
 }
 
 export class Leases {
@@ -115,8 +117,10 @@ export class Leases {
         const { hostname: former, ...rest } = lease;
         const { hostname } = request;
         entry.lease = { ...rest, interface: request.interface, ...(hostname && { hostname }) };
-        // The DHCP server learns a changed host name only from a renewal, so renew soon.
-        if (hostname !== former && lease.isBound)
+        const hasMoved = lease.pool !== '' && request.interface !== lease.interface;
+        entry.hasMoved ||= hasMoved;
+        // Only a renewal tells the server a new host name, or shows that the network has changed.
+        if ((hostname !== former || hasMoved) && lease.isBound)
           entry.dueAt = Math.min(entry.dueAt, this.#deps.clock.now() + MIN_INTERVAL_MS);
       } else if (!this.#busy.has(entry) && !(lease.isBound && inUse.includes(lease.address))) {
         this.#entries.delete(clientId);
@@ -164,7 +168,7 @@ export class Leases {
     const refusal = (address: string): string | null => this.#refusal(lease, address);
     const offer = lease.isBound ? null : await client.discover(lease.address, refusal);
     const sentAt = clock.now();
-    const reply = await (offer === null ? client.renew(lease) : client.accept(offer));
+    const reply = await (offer === null ? this.#renew(entry, client) : client.accept(offer));
     if (reply.type === 'nak') {
       entry.lease = { ...entry.lease, isBound: false };
       throw new Error(nakText(reply));
@@ -174,6 +178,15 @@ export class Leases {
     const problem = entry.lease.isBound ? null : refusal(reply.address);
     if (problem !== null) throw new Error(`the assigned address ${reply.address} ${problem}`);
     this.#bind(entry, reply, sentAt);
+  }
+
+  /** A lease ends if a server on the pool's new link makes offers, but does not renew it. */
+  #renew(entry: Entry, client: Client): Promise<Reply> {
+    return client.renew(entry.lease).catch(async (error: unknown) => {
+      if (entry.hasMoved && (await client.discover('', () => null)))
+        entry.lease = { ...entry.lease, isBound: false };
+      throw error;
+    });
   }
 
   async #checkUnused(entry: Entry, client: Client, ack: Reply): Promise<void> {
@@ -203,6 +216,7 @@ export class Leases {
     const durationMs = ack.leaseSeconds * 1_000;
     const renewalMs = Math.min(ack.renewalSeconds * 1_000 || durationMs, durationMs / 2);
     entry.declined = 0;
+    entry.hasMoved = false;
     entry.expiresAt = sentAt + durationMs;
     entry.dueAt = sentAt + Math.min(MAX_RENEWAL_MS, Math.max(MIN_INTERVAL_MS, renewalMs));
     entry.lease = {

@@ -119,6 +119,24 @@ test('only the server that granted a lease can end it', async () => {
   }
 });
 
+test("on a pool's new interface, a lease ends only if another network answers", async () => {
+  const otherNetwork = { host: 9, address: '10.0.0.99' };
+  for (const [server, address] of [
+    [otherNetwork, '10.0.0.99'],
+    [{}, '10.0.0.50'],
+    [{ isUp: false }, '10.0.0.50'],
+  ] as const) {
+    const fixture = new Fixture(web);
+    fixture.server.seconds = 250;
+    await fixture.run(1);
+    Object.assign(fixture.server, server);
+    fixture.config.wanted = { leases: [{ ...web, interface: 'eth1' }], mappings: [] };
+    await fixture.run(30);
+    assert.deepEqual(fixture.bound, [address]);
+    assert.equal(fixture.sent.includes(discover, 1), Object.keys(server).length > 0);
+  }
+});
+
 test('a NAK to an INIT-REBOOT request ends the lease only if it is repeated', async () => {
   const lostRebindings = [null, null, nak];
   for (const [script, bound] of [
