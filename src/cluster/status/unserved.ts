@@ -4,6 +4,7 @@
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { noSubnetText } from '../../base/interface-selector.ts';
+import { nonMemberText } from '../findings/service-texts.ts';
 import { poolContains } from '../spec/pools.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { vipsWithServices } from '../state/vip-services.ts';
@@ -16,11 +17,11 @@ import { holdings } from './service-holders.ts';
 export interface UnservedVips {
   /**
    * - `refused`: no holder, because the members that could hold it have a problem with its pool.
-   * - `off-network`: a retained address whose holder reports `service-off-network`.
+   * - `unusable`: a retained address that is off its pool's network, or that a device uses.
    * - `retained`: any other retained address. It does not fail, but its holder's report may be on
    *   the way, and only a list that is not empty is computed again without a change of the state.
    */
-  readonly state: 'no-holder' | 'refused' | 'not-forwarded' | 'off-network' | 'retained';
+  readonly state: 'no-holder' | 'refused' | 'not-forwarded' | 'unusable' | 'retained';
   readonly reason: string;
   readonly addresses: readonly string[];
 }
@@ -45,19 +46,30 @@ export function unservedVips(facts: UnservedFacts): UnservedVips[] {
     owner === selfId ? address : [],
   );
   const holdingOf = holdings({ view, local: { ...local, serviceVips: { held, problems } } });
-  const reported = state.members.flatMap((member) =>
-    reports.of(member, term).map((finding) => ({ id: member.id, ...finding })),
-  );
-  const refusals = [
-    ...problems.map((it) => ({ id: selfId, host: local.name, message: it.reason, ...it })),
-    ...reported.filter(({ code }) => code === 'cannot-hold-services'),
+  const cannotHold = 'cannot-hold-services';
+  const own = [
+    ...problems.map(({ subject, reason }) => ({ code: cannotHold, subject, message: reason })),
+    ...alarms,
   ];
-  const offNetwork = [...alarms, ...reported]
-    .filter(({ code }) => code === 'service-off-network')
-    .map(({ subject = '' }) => subject.split(' of '));
+  const findings = [
+    ...own.map((it) => ({ id: selfId, host: local.name, ...it })),
+    ...state.members.flatMap((member) =>
+      reports.of(member, term).map((it) => ({ ...it, id: member.id })),
+    ),
+  ];
+  const isUnusable = ({ address, pool }: Allocation): boolean =>
+    !state.spec.pools?.some((it) => it.name === pool && poolContains(it, address)) &&
+    findings.some(({ code, subject = '', message }) => {
+      if (subject === address)
+        return code === 'service-vip-conflict' || message.includes(nonMemberText);
+      const [subnet = '', name] = code === 'service-off-network' ? subject.split(' of ') : [];
+      return name === pool && poolContains({ addresses: [subnet] }, address);
+    });
+  const refusals = findings.filter(({ code }) => code === cannotHold);
   const whyUnheld = (vip: Allocation, reason: string): Omit<UnservedVips, 'addresses'> => {
     const all = refusals.filter(
-      ({ id, subject }) => isEligible(id, vip) && [vip.address, vip.pool, '*'].includes(subject),
+      ({ id, subject = '' }) =>
+        isEligible(id, vip) && [vip.address, vip.pool, '*'].includes(subject),
     );
     // A member that is not on the pool's link always refuses the pool, so the others know more.
     const refusal =
@@ -67,9 +79,7 @@ export function unservedVips(facts: UnservedFacts): UnservedVips[] {
   };
   const faultOf = (vip: Allocation): Omit<UnservedVips, 'addresses'> | null => {
     const { state, reason, isMoving, risk } = holdingOf(vip);
-    const isOff = ([subnet = '', pool]: readonly string[]): boolean =>
-      pool === vip.pool && poolContains({ addresses: [subnet] }, vip.address);
-    if (vip.retainedFor && offNetwork.some(isOff)) return { state: 'off-network', reason: '' };
+    if (vip.retainedFor && isUnusable(vip)) return { state: 'unusable', reason: '' };
     if (state === 'not-forwarded') return { state, reason };
     if (state === 'unknown' && risk) return { state: 'no-holder', reason };
     if (state === 'no-holder' && !isMoving) return whyUnheld(vip, reason);

@@ -32,7 +32,7 @@ export interface AllocatorInput {
   readonly pools: readonly PoolSpec[];
   /** Addresses that are never handed out. */
   readonly reserved: ReadonlySet<string>;
-  /** The addresses that are not on the network of their pool (retention.ts). */
+  /** The addresses that clients cannot reach (retention.ts). */
   readonly unusable?: ReadonlySet<string>;
   /** The results of probing for other devices that use an address. If absent, all count as free. */
   readonly probes?: ProbeResults | undefined;

@@ -8,7 +8,7 @@
  * selectors are edited, or if a namespace loses a label that the pool selects.
  *
  * An edit of a pool in the spec is different, because the operator has had to confirm it. And
- * an address that is not on its pool's network is retained only until there is another.
+ * an address that clients cannot reach is retained only until there is another.
  */
 import { noSubnetText } from '../../base/interface-selector.ts';
 import { hashOf } from '../../base/rendezvous.ts';
@@ -58,9 +58,9 @@ export function retains(
 }
 
 /**
- * The addresses that are not on the network of their pool. Either their holder says so, or no
- * member has an interface for them. But if the members have none for the pool's present range
- * either, or one of them is silent, the link or its only host may just be down for a moment.
+ * The addresses that clients cannot reach. Either their holder says so, or no member has an
+ * interface for them. But if the members have none for the pool's present range either, or one of
+ * them is silent, the link or its only host may just be down for a moment.
  */
 export function strandedAddresses(
   { unserved = [], pools, deadNodes }: ControllerConfig,
@@ -69,7 +69,7 @@ export function strandedAddresses(
   const isOrphan = (address: string): boolean =>
     pools.some(({ name, deleted }) => deleted && name === allocations.get(address)?.pool);
   const stranded = unserved.flatMap(({ state, reason, addresses }) => {
-    if (state !== 'off-network' && !reason.includes(noSubnetText)) return [];
+    if (state !== 'unusable' && !reason.includes(noSubnetText)) return [];
     if (state !== 'refused') return addresses;
     return deadNodes?.silent.length ? [] : addresses.filter(isOrphan);
   });

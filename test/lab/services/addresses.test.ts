@@ -256,7 +256,6 @@ test('the addresses of Services', async (t) => {
   await step('a reinstalled Service gets its address back from a new leader', async () => {
     await remove('owner');
     await warns('guest', 'AddressReserved', /reserved until 2.*pool release 10.77.0.216/);
-    await status(/^DEGRADED[\s\S]*Service tenant\/guest: 10.77.0.216 is reserved/);
     await n1.must(['transfer', 'n2']);
     await api.createService('owner');
     await serves('owner', 216);

@@ -31,6 +31,8 @@ const eth2 = link(2, {});
 class Site {
   links = [eth0, eth1, eth2];
   alarms: readonly string[] = [];
+  /** A device that uses an address, and whether the member had claimed that address first. */
+  device: { readonly address: string; readonly isHeld: boolean } | undefined;
   readonly world = new World();
 
   /** Returns the addresses of the Services, once nothing changes any more. */
@@ -43,16 +45,22 @@ class Site {
   }
 
   #report(): void {
-    const { world } = this;
+    const { world, device } = this;
+    const mac = '02:00:00:00:00:bb';
     const spec = { ...emptyState.spec, pools: [...world.specPools, ...world.pools] };
     const state = { ...emptyState, spec, services: world.state };
     const places = new PoolInterfaces(state, this.links, { interface: null, interfaces: {} });
     const placed = [...world.state.allocations.values()].map(({ address, pool }) => {
-      return { address, pool, reason: places.place(address, pool).problem ?? '' };
+      const isBlocked = device?.address === address && !device.isHeld;
+      const blocked = isBlocked ? `a non-member host, ${mac}, answers for ${address}` : '';
+      return { address, pool, reason: places.place(address, pool).problem ?? blocked };
     });
     const held = placed.filter(({ reason }) => reason === '').map(({ address }) => address);
     const refused = placed.filter(({ reason }) => reason !== '');
-    const facts = { state, places, held: () => held, contested: [], egressProblem: null };
+    const contested = held
+      .filter((it) => it === device?.address)
+      .map((address) => ({ address, mac }));
+    const facts = { state, places, held: () => held, contested, egressProblem: null };
     const alarms = holderAlarms(facts);
     this.alarms = alarms.map(({ code }) => code);
     const assignment = { owner: 'n1', revoked: false, index: 1 };
@@ -158,6 +166,18 @@ test("a deleted pool's slip is left, unless a silent member may have its link", 
   assert.equal(site.apply({ q: bySubnet(range(dmz)) }), '192.0.2.10');
   site.world.deadNodes = undefined;
   assert.equal(site.apply({ q: bySubnet(range(dmz)) }), '10.1.0.10');
+});
+
+test("a device's address is left once it is removed from the pool, and not before", () => {
+  for (const isHeld of [true, false]) {
+    const site = new Site();
+    const spare = bySubnet(range(lan));
+    site.apply({ p: bySubnet(range(dmz)) });
+    site.device = { address: '10.1.0.10', isHeld };
+    assert.equal(site.apply({ p: bySubnet(range(dmz)), spare }), '10.1.0.10');
+    assert.equal(site.apply({ spare }), '10.1.0.10');
+    assert.equal(site.apply({ p: bySubnet(range(dmz, 11)) }), '10.1.0.11');
+  }
 });
 
 test('a dual-stack Service is renumbered in the families that have moved', () => {
