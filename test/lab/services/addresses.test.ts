@@ -312,6 +312,15 @@ test('the addresses of Services', async (t) => {
     await status(/^HEALTHY/);
   });
 
+  await step("it does not wait if the old Service's type is changed", async () => {
+    await request('heir', 208, SERVICE_PORT);
+    await warns('heir', 'AddressConflict', /used by another Service/);
+    await api.call('PATCH', path('b'), { spec: { type: 'ClusterIP' } });
+    await tenantHas('heir', 208);
+    const query = 'fieldSelector=involvedObject.name=heir,reason=AddressReserved';
+    assert.deepEqual((await api.call<CoreV1EventList>('GET', `/api/v1/events?${query}`)).items, []);
+  });
+
   await step("a pool of a member's address has none free", async () => {
     await addPool('node', n1.address);
     await poolShows('node', /"free":0/);
