@@ -1,6 +1,7 @@
 /**
  * The default install on networks that drop relayed packets, in both families. Every connection is
- * served by another data path, and `auto` returns to the relay when the network allows it.
+ * served by another data path, and `auto` returns to the relay when the network allows it. The
+ * relay also works on hosts that do not forward IP packets.
  */
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -9,6 +10,7 @@ import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
+import { moveTo } from '../harness/hand-over.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab, logTails } from '../harness/lab.ts';
@@ -44,9 +46,9 @@ async function untilPath({ hosts }: Lab, wanted: RegExp): Promise<void> {
 }
 
 /** The distinct servers and errors of 30 new connections. */
-async function outcomes(lab: Lab, vip: string): Promise<string> {
+async function outcomes(lab: Lab, vip: string, from = lab.client): Promise<string> {
   const url = `line://${vip.includes(':') ? `[${vip}]` : vip}:${apiServerPort}/whoami`;
-  const answers = await fetchFrom(lab.client, Array<string>(30).fill(url));
+  const answers = await fetchFrom(from, Array<string>(30).fill(url));
   const names = answers.map(({ error, body }) => error ?? /n\d/.exec(body)?.[0]);
   return [...new Set(names)].sort().join();
 }
@@ -103,3 +105,49 @@ describe('filtered networks', { concurrency: true }, () => {
     });
   }
 });
+
+async function relayWithoutForwarding(lab: Lab, vip: string): Promise<void> {
+  const [n1, n2, n3] = [lab.host('n1'), lab.host('n2'), lab.host('n3')];
+  await new Networks(lab).bridgeNics([n2]);
+  const servers = await ApiServer.startAll(lab.hosts);
+  await form(lab, vip);
+  await relaying({ lab });
+  const untilOutcomes = async (from: Host, wanted: string): Promise<void> => {
+    let seen = '';
+    const matches = async (): Promise<boolean> => {
+      seen = await outcomes(lab, vip, from);
+      return seen === wanted;
+    };
+    await until(matches, { what: `${wanted} for a client on ${from.name}`, saw: () => seen });
+  };
+  const places = [lab.client, ...lab.hosts];
+  for (const from of places) await untilOutcomes(from, 'n1,n2,n3');
+  const target = { address: vip, port: apiServerPort, count: STREAMS };
+  const held = await Promise.all(places.map((from) => Held.open(from, target)));
+  for (const holder of [n2, n3, n1]) {
+    await moveTo(holder);
+    await untilOutcomes(lab.client, 'n1,n2,n3');
+    for (const each of held) {
+      assert.deepEqual(await each.speak(), { answered: STREAMS, ended: {}, silent: 0 });
+    }
+  }
+
+  // The holder serves the clients of a member without an agent. It would need NAT only for that
+  // member's own backend, and then refuses them instead of leaving them to hang.
+  await n3.stopAgent();
+  await untilOutcomes(n3, 'n1');
+  await servers[0]?.setMode('refuse');
+  await untilOutcomes(n3, 'n2');
+  await servers[1]?.setMode('refuse');
+  await untilOutcomes(n3, 'ECONNREFUSED');
+  await untilOutcomes(lab.client, 'n3');
+}
+
+for (const [at, family] of ['IPv4', 'IPv6'].entries()) {
+  test(`${family} connections are relayed, and survive moves, without IP forwarding`, async () => {
+    await using lab = await createLab({ ipv6: true, forwards: false });
+    await relayWithoutForwarding(lab, lab.vips[at] ?? '').catch((error: unknown) => {
+      throw new Error(`${String(error)}\n${logTails(lab)}`, { cause: error });
+    });
+  });
+}
