@@ -8,6 +8,7 @@ import { apiServerPort } from '../harness/api-server.ts';
 import { monotonicMs, until } from '../harness/clock.ts';
 import { waitForPaths, waitForStates } from '../harness/data-paths.ts';
 import { tally } from '../harness/gaps.ts';
+import { moveTo } from '../harness/hand-over.ts';
 import type { Host } from '../harness/host.ts';
 import { addPod } from '../harness/pods.ts';
 import type { ApiServerMode } from '../harness/programs/api-server-child.ts';
@@ -204,6 +205,16 @@ for (const [serverFault, mode] of Object.entries(SERVER_FAULTS)) {
     }
   }
 }
+
+scenario('a pod on the former holder loses only the ports that it has just used', async (scene) => {
+  await untilSound(scene);
+  for (const name of ['n3', 'n1']) {
+    await moveTo(scene.lab.host(name));
+    await assertServed([]);
+  }
+  const blocked = await Promise.all(clients.map(blockedPorts));
+  assert.equal(blocked.filter(({ size }) => size > 0).length, 1);
+});
 
 scenario('all programs of a follower hang', async (scene) => {
   const hung = otherThan(scene, await untilSound(scene));
