@@ -30,7 +30,7 @@ help:
 	@echo '  make cleanup              remove what an interrupted lab left behind (root)'
 	@echo
 	@echo 'Test one level:'
-	@echo '  make sim SEEDS=500        the deterministic simulator; SEED=17 replays one seed'
+	@echo '  make sim SEEDS=500        the deterministic simulator; FROM= is the first seed, SEED=17 replays one'
 	@echo '  make mutants              inject each known bug and report what catches it'
 	@echo '  make fuzz MINUTES=30      call the parsers with damaged inputs; TARGET=bgp,bfd SEED=17'
 	@echo '  make lab                  real agents in network namespaces (root)'
@@ -155,7 +155,7 @@ uninstall: setup
 	@$(node) packaging/host/uninstall.ts
 
 sim: setup
-	@$(node) --run sim -- $(if $(SEED),--seed=$(SEED) $(if $(TRACE),--trace=$(TRACE)),--seeds=$(or $(SEEDS),100))
+	@$(node) --run sim -- $(if $(SEED),--seed=$(SEED) $(if $(TRACE),--trace=$(TRACE)),--seeds=$(or $(SEEDS),100) --from=$(or $(FROM),1))
 
 fuzz: setup
 	@$(node) test/fuzz/main.ts $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \

@@ -3,6 +3,7 @@
 import { olderKubernetes } from './kubernetes/binaries.ts';
 import {
   FIRST_KEEP_SEED,
+  FIRST_LOOP_SEED,
   FIRST_REPAIR_SEED,
   FIRST_ROLLBACK_SEED,
   FIRST_SERVICE_SEED,
@@ -125,13 +126,16 @@ export const core: Suite = {
   builds: [bundle],
   gates: [quickChecks],
   background: [
-    0,
-    FIRST_SERVICE_SEED,
-    FIRST_STANDBY_SEED,
-    FIRST_REPAIR_SEED,
-    FIRST_KEEP_SEED,
-    FIRST_ROLLBACK_SEED,
-  ].map((seed) => `npm run -s sim -- --from=${seed} --seeds=10`),
+    ...[
+      0,
+      FIRST_SERVICE_SEED,
+      FIRST_STANDBY_SEED,
+      FIRST_REPAIR_SEED,
+      FIRST_KEEP_SEED,
+      FIRST_ROLLBACK_SEED,
+    ].map((seed) => `npm run -s sim -- --from=${seed} --seeds=10`),
+    `npm run -s sim -- --from=${FIRST_LOOP_SEED} --seeds=50`,
+  ],
   files: [
     'conformance/double-fence',
     'conformance/fence-packets',

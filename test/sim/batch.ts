@@ -201,7 +201,7 @@ function noSums(): Sums {
 /** A fingerprint of the sources that a run depends on, and of its range. */
 function keyOf({ from, count, keepGoing }: BatchOptions): string {
   const hash = createHash('sha256').update(`${from} ${count} ${keepGoing}`);
-  const rooms = ['src/base', 'src/raft', 'src/cluster', 'src/vip', 'proto/gen', 'test/sim'];
+  const rooms = ['src', 'proto/gen', 'test/sim', 'test/conformance', 'test/lab/scenarios'];
   for (const path of globSync(`{${rooms.join(',')}}/**/*.ts`, { cwd: root }).sort()) {
     hash.update(path).update(readFileSync(join(root, path)));
   }

@@ -2,10 +2,9 @@
  * The program under test in one simulated process: the agent's own member of the cluster, with the
  * VIPs of its host, and what an operator may ask of it.
  */
-import { ClusterMember } from '../../src/agent/cluster-member.ts';
+import { ClusterMember, type ClusterMemberDeps } from '../../src/agent/cluster-member.ts';
 import { unreachable } from '../../src/base/assert.ts';
 import { describeError } from '../../src/base/errors.ts';
-import type { GrantHolder } from '../../src/cluster/grants/grants.ts';
 import { promoteMember, removeMember, setMember } from '../../src/cluster/membership/changes.ts';
 import { learnersToPromote } from '../../src/cluster/membership/promotion.ts';
 import { nextRepair } from '../../src/cluster/membership/repair.ts';
@@ -110,20 +109,23 @@ export function joinerLog(members: readonly Member[]): Snapshot {
 }
 
 export class NodeBrain implements Brain, Transport {
+  readonly member: ClusterMember;
+  /** Stops further components, before and after the member's own. */
+  onStop: { first(): void; last(): Promise<void> } | null = null;
   readonly #around: Surroundings;
   readonly #options: Options;
-  readonly #member: ClusterMember;
   readonly #node: ClusterNode;
   #peers: ReadonlySet<NodeId> = new Set();
   #state: ClusterState | null = null;
 
-  constructor(around: Surroundings, options: Options, grantHolder?: GrantHolder) {
+  /** @param ports replace or add to those of the simulated kernel */
+  constructor(around: Surroundings, options: Options, ports: Partial<ClusterMemberDeps> = {}) {
     const { clock, kernel, storage, rng, trace } = around;
     this.#around = around;
     this.#options = options;
     const compaction = { maxEntries: options.compactAfterEntries, maxBytes: 1_000_000 };
     let isExiting = false;
-    this.#member = new ClusterMember({
+    this.member = new ClusterMember({
       clock,
       storage,
       rng,
@@ -142,9 +144,7 @@ export class NodeBrain implements Brain, Transport {
       },
       config: { interface: null, interfaces: {} },
       transport: this,
-      ...(grantHolder && { grantHolder }),
       log: traceLogger(around.note),
-      onLease: (lease) => around.leaseIs(lease),
       balance: () => undefined,
       afterTurn: (callback) => clock.post('immediate', callback),
       yieldToIo: (callback) => clock.post('immediate', callback),
@@ -153,19 +153,24 @@ export class NodeBrain implements Brain, Transport {
         isExiting = true;
         around.died(error);
       },
+      ...ports,
+      onLease: (lease) => {
+        around.leaseIs(lease);
+        ports.onLease?.(lease);
+      },
     });
     // If the kernel refuses to delete a VIP, the agent closes the fence and exits. Its calls that
     // are under way still return, and find the VIP recorded as held. The invariants end with the
     // agent; the simulator's own rules go on checking which hosts answer for the VIP.
-    checkInvariants(this.#member.vips, (invariant) => {
+    checkInvariants(this.member.vips, (invariant) => {
       if (!isExiting) around.died(new Error(invariant));
     });
-    this.#node = this.#member.node;
+    this.#node = this.member.node;
     this.#node.setStandby(around.standby);
-    this.#member.clean();
+    this.member.clean();
     this.#node.onView((view) => this.#observe(view));
     this.#observe(this.#node.view());
-    this.#member.start();
+    this.member.start();
   }
 
   get applied(): number {
@@ -241,14 +246,15 @@ export class NodeBrain implements Brain, Transport {
 
   stop(stopped: () => void): void {
     const end = (): void => {
-      this.#member.vips.retire();
-      this.#member.vips.stop();
+      this.member.vips.retire();
+      this.member.vips.stop();
       stopped();
     };
-    this.#member.stopMonitoring();
-    this.#member.grants
+    this.onStop?.first();
+    this.member.stopMonitoring();
+    this.member.grants
       .leave()
-      .then(() => this.#node.stop())
+      .then(() => this.#node.stop().then(this.onStop?.last))
       .then(end)
       .catch((error: unknown) => this.#around.died(error));
   }

@@ -105,6 +105,10 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return this.#process !== null;
   }
 
+  get isPowered(): boolean {
+    return this.#powered;
+  }
+
   get isScrapped(): boolean {
     return this.#scrapped;
   }

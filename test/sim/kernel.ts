@@ -79,6 +79,8 @@ export class KernelState {
 
 export class SimKernel {
   readonly mac: string;
+  /** Further links, which carry no control-plane VIP and are up whenever the first one is. */
+  otherLinks: readonly Pick<Link, 'index' | 'name' | 'mac' | 'addresses'>[] = [];
   readonly #hostAddress: string;
   #mono: DriftClock;
   #state = new KernelState();
@@ -165,21 +167,20 @@ export class SimKernel {
   links(state: KernelState, at: Millis): Link[] {
     const mono = this.mono(at);
     const vips = [...state.addresses.keys()].filter((address) => state.has(address, mono));
-    return [
-      {
-        index: 2,
-        name: INTERFACE,
-        mac: this.mac,
-        up: this.#linkUp,
-        loopback: false,
-        carrierChanges: 0,
-        carriers: [],
-        defaultRouteOf: [],
-        addresses: [
-          { address: this.#hostAddress, prefixLength: 24 },
-          ...vips.map((address) => ({ address, prefixLength: 32 })),
-        ],
-      },
-    ];
+    const first: Link = {
+      index: 2,
+      name: INTERFACE,
+      mac: this.mac,
+      up: this.#linkUp,
+      loopback: false,
+      carrierChanges: 0,
+      carriers: [],
+      defaultRouteOf: [],
+      addresses: [
+        { address: this.#hostAddress, prefixLength: 24 },
+        ...vips.map((address) => ({ address, prefixLength: 32 })),
+      ],
+    };
+    return [first, ...this.otherLinks.map((link) => ({ ...first, ...link }))];
   }
 }

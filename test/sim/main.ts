@@ -17,7 +17,7 @@ import { traceLine, tracingTo } from '../raft/tracer.ts';
 import { runBatch, type Sums } from './batch.ts';
 import { mutants } from './mutants/all.ts';
 import { type Copy, copyOfSources, hunt, type Mutant } from './mutants/hunt.ts';
-import { conditions, faultKinds } from './options.ts';
+import { conditions, FIRST_LOOP_SEED, faultKinds } from './options.ts';
 import { type Outcome, simulate } from './simulation.ts';
 import { Trace } from './trace.ts';
 
@@ -96,7 +96,7 @@ async function manySeeds(): Promise<boolean> {
     },
   });
   report(sums, earlier ?? 0, (performance.now() - started) / 1000);
-  const missed = reportCoverage(sums);
+  const missed = isLoop() ? await reportLoopCoverage(sums) : reportCoverage(sums);
   if (missed.length > 0 && sums.seeds >= COVERING_SEEDS) {
     console.log(`in ${sums.seeds} seeds there was no ${missed.join(', no ')}`);
     return false;
@@ -104,15 +104,28 @@ async function manySeeds(): Promise<boolean> {
   return sums.failed.length === 0;
 }
 
+function isLoop(): boolean {
+  return whole('from', values.from) >= FIRST_LOOP_SEED;
+}
+
 function report(sums: Sums, earlier: number, seconds: number): void {
   const { seeds, failed, events } = sums;
   const perSeed = Math.round(events / Math.max(1, seeds));
+  const rate = ((seeds - earlier) / seconds).toFixed(1);
+  const speed = `${seconds.toFixed(1)} s, ${rate} seeds a second`;
+  if (isLoop()) {
+    const simulated = `${(sums.lastedMs / 1000).toFixed(0)} s simulated`;
+    console.log(
+      `${failed.length} of ${seeds} seeds failed: ${events} events, ${simulated}; ${speed}`,
+    );
+    return;
+  }
   console.log(
     `${failed.length} of ${seeds} seeds failed: ${events} events (${perSeed} a seed, ` +
       `at least ${sums.fewestEvents}), ${sums.tenures} tenures of the VIP, ` +
       `${sums.committed} entries, ${(sums.lastedMs / 1000).toFixed(0)} s simulated; ` +
       `slowest recovery ${sums.slowestMs.toFixed(0)} ms (seed ${sums.slowestSeed}); ` +
-      `${seconds.toFixed(1)} s, ${((seeds - earlier) / seconds).toFixed(1)} seeds a second`,
+      speed,
   );
   for (const kind of ['crash', 'stop', 'link', 'deaf', 'mute', 'full', 'blackout'] as const)
     console.log(away(kind, sums.gaps[kind]));
@@ -129,6 +142,18 @@ function reportCoverage({ seeds, exercised, beyond }: Sums): string[] {
     console.log(`outside of what is promised, ${mode}: ${tried} seeds, broken ${lost.join(', ')}`);
   }
   return [...faultKinds, ...conditions].filter((name) => (exercised[name] ?? 0) === 0);
+}
+
+/** The same for the Service control loop, with the seeds in which each exception has applied. */
+async function reportLoopCoverage({ seeds, exercised }: Sums): Promise<string[]> {
+  const { stepNames } = await import('./loop/generate.ts');
+  const { exceptions } = await import('./loop/exceptions.ts');
+  const share = (name: string): string => `${name} ${exercised[name] ?? 0}`;
+  console.log(`of ${seeds} seeds, so many with ${stepNames.map(share).join(', ')}`);
+  console.log('SEEDS  EXCEPTION');
+  for (const { name, reason } of exceptions)
+    console.log(`${String(exercised[name] ?? 0).padStart(5)}  ${name}: ${reason}`);
+  return stepNames.filter((name) => (exercised[name] ?? 0) === 0);
 }
 
 /** The VIP's downtime for one kind of drill. */

@@ -159,6 +159,8 @@ export const FIRST_KEEP_SEED = 4_000_000;
 
 /** Seeds from here on have speakers, and every second one rolls disks back; see rollback.ts. */
 export const FIRST_ROLLBACK_SEED = 5_000_000;
+/** Seeds from here on run the Service control loop with a model of Kubernetes; see loop/. */
+export const FIRST_LOOP_SEED = 6_000_000;
 
 /** ρ of LEASE: the promise arithmetic holds up to it, so the simulator goes to its edge. */
 export const DRIFT_BOUND = 0.01;

@@ -79,7 +79,11 @@ export function startCluster(
       number: Number(id.slice(1)),
       log: spares.includes(id) ? null : new LogImage(snapshot),
       boot: (around) =>
-        new NodeBrain(around, { ...options, speakerIds }, services.holderFor(host, around.clock)),
+        new NodeBrain(
+          around,
+          { ...options, speakerIds },
+          { grantHolder: services.holderFor(host, around.clock) },
+        ),
       admitted: (joiner, members) => hosts.get(joiner)?.provision(new LogImage(joinerLog(members))),
       answered: () => undefined,
       trace: undefined,

@@ -6,6 +6,7 @@ import { strict as assert } from 'node:assert';
 import { describe, test } from 'node:test';
 import {
   FIRST_KEEP_SEED,
+  FIRST_LOOP_SEED,
   FIRST_REPAIR_SEED,
   FIRST_SERVICE_SEED,
   FIRST_STANDBY_SEED,
@@ -102,6 +103,14 @@ describe('simulation', () => {
 
       assert.equal(second.hash, first.hash);
       assert.equal(second.events, first.events);
+    }
+  });
+
+  test('the Service control loop breaks no rule, and a seed fixes its run too', async () => {
+    for (let seed = FIRST_LOOP_SEED; seed < FIRST_LOOP_SEED + 4; seed++) {
+      const [first, second] = [await simulate(seed), await simulate(seed)];
+      assert.equal(first.failure, null, `seed ${seed}`);
+      assert.equal(second.hash, first.hash, `seed ${seed}`);
     }
   });
 

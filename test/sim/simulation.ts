@@ -20,6 +20,7 @@ import { SimNet } from './net.ts';
 import {
   conditionsOf,
   describeOptions,
+  FIRST_LOOP_SEED,
   FIRST_ROLLBACK_SEED,
   type Mode,
   type Options,
@@ -81,6 +82,8 @@ export async function simulate(
   onState?: RawNodeConfig['trace'],
 ): Promise<Outcome> {
   const world = new World(seed, trace);
+  // Imported on demand, because it loads most of the agent.
+  if (seed >= FIRST_LOOP_SEED) return (await import('./loop/run.ts')).runLoop(world);
   if (seed >= FIRST_ROLLBACK_SEED) return new RollbackRun(world).run();
   const options = { ...optionsOf(world), wallClocks };
   for (const condition of conditionsOf(options)) world.exercise(condition);
@@ -128,7 +131,8 @@ class Run {
           log: number <= formed ? new LogImage(firstSnapshot(first, options)) : null,
           boot: (around) => {
             const host = defined(byId.get(around.id), 'the host');
-            return new NodeBrain(around, options, this.#services?.holderFor(host, around.clock));
+            const grantHolder = this.#services?.holderFor(host, around.clock);
+            return new NodeBrain(around, options, grantHolder && { grantHolder });
           },
           admitted: (id, members) => byId.get(id)?.provision(new LogImage(joinerLog(members))),
           trace: onState,

@@ -7,9 +7,9 @@ import type { Violation } from './rules.ts';
 import { type Client, describeStep, isFault } from './scenario.ts';
 import { canBeServed, faultsDuring } from './soundness.ts';
 
-const CONTROL_PLANE_WITHIN_MS = 10_000;
+export const CONTROL_PLANE_WITHIN_MS = 10_000;
 /** With the lab's timing, a Service VIP can wait for an election and then for a grant of 7.5 s. */
-const SERVICE_WITHIN_MS = 20_000;
+export const SERVICE_WITHIN_MS = 20_000;
 /** A lossy network or a busy machine can fail a few attempts, but not for long. */
 const LASTING = { failures: 3, forMs: 2_000 };
 /** A client of which a third of the attempts time out shows a failure within this time. */

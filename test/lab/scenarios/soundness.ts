@@ -3,12 +3,12 @@ import { type History, type Period, periodsDuring, type Span, stateAt } from './
 import { type Client, type Fault, isFault, type ServicePlan, type State } from './scenario.ts';
 
 /** `forwarding` is what a node needs to pass an outside client of a Service on to a pod. */
-type Part = 'agent' | 'backend' | 'forwarding' | 'pod';
+export type Part = 'agent' | 'backend' | 'forwarding' | 'pod';
 
 const everything: readonly Part[] = ['agent', 'backend', 'forwarding', 'pod'];
 
 /** The parts of its hosts that each fault breaks. */
-const damage: Readonly<Record<Fault['kind'], readonly Part[]>> = {
+export const damage: Readonly<Record<Fault['kind'], readonly Part[]>> = {
   power: everything,
   cable: everything,
   shutdown: everything,

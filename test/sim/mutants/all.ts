@@ -6,6 +6,7 @@ import { histories } from './histories.ts';
 import type { Mutant } from './hunt.ts';
 import { leases } from './leases.ts';
 import { logs } from './logs.ts';
+import { loop } from './loop.ts';
 import { members } from './members.ts';
 import { standby } from './standby.ts';
 
@@ -18,4 +19,5 @@ export const mutants: readonly Mutant[] = [
   ...grants,
   ...standby,
   ...histories,
+  ...loop,
 ];

@@ -31,7 +31,7 @@ export interface ByTest {
 
 export interface Mutant {
   readonly name: string;
-  /** A bug number from test/sim/mutants/README.md, or a rule from docs/design/lease.md. */
+  /** A bug number from README.md, a rule from docs/design, or the release that had the fault. */
   readonly stands: string;
   readonly by: BySeeds | ByTest;
   readonly patches: readonly Patch[];

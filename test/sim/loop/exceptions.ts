@@ -1,0 +1,121 @@
+/**
+ * Where a rule does not hold. Each exception needs a reason why MetalLB or keepalived would fail
+ * that client too, or a price that the manual states. A run of many seeds counts them.
+ */
+import type { Millis } from '../../../src/base/clock.ts';
+import type { Client, Clients } from './clients.ts';
+import type { Machine } from './machine.ts';
+import type { Rule, Violation } from './rules.ts';
+import { addressesOf, subnetOf } from './scenario.ts';
+import type { Site } from './site.ts';
+import type { Steps } from './steps.ts';
+
+export interface Situation extends Site {
+  readonly steps: Steps;
+  readonly clients: Clients;
+}
+
+export interface Exception {
+  readonly name: string;
+  readonly rules: readonly Rule[];
+  readonly reason: string;
+  /** It ends by itself, so the run waits for that. The rule's time then starts again. */
+  readonly isBrief?: true;
+  readonly applies: (violation: Violation, situation: Situation) => boolean;
+}
+
+const RESERVATION_MS: Millis = 30_000;
+const CONFLICT_ALARM_MS: Millis = 60_000;
+
+export const exceptions: readonly Exception[] = [
+  {
+    name: "A Service waits for a deleted Service's address",
+    rules: ['served'],
+    reason: 'docs/reference/addresses.md states the reservation as a price',
+    isBrief: true,
+    applies: ({ client }, { world, clients }) => {
+      const last = clients.lastUsers.get(client?.service?.address ?? '');
+      return (
+        last !== undefined && last.name !== client?.name && world.now < last.at + RESERVATION_MS
+      );
+    },
+  },
+  {
+    name: 'The Service probe cannot compare a holder that does not forward with another node',
+    rules: ['served', 'verdict'],
+    reason: 'MetalLB has no such probe, and keeps a VIP on any node that does not forward',
+    applies: ({ client }, situation) =>
+      holdersOf(client, situation).some(({ faults }) => faults.has('no-forwarding')) &&
+      !canCompare(client, situation),
+  },
+  {
+    name: 'A drained member does not stand in for a member that has a fault',
+    rules: ['served'],
+    reason: 'MetalLB does not announce from a node that the administrator has excluded either',
+    applies: ({ client }, { steps }) =>
+      client?.service != null &&
+      client.candidates.every(({ name }) => steps.isDrained(name)) &&
+      [...steps.faults]
+        .flatMap(({ machines }) => machines)
+        .some(({ name }) => !steps.isDrained(name) && mayHold(client, name)),
+  },
+  {
+    name: 'A Service without a ready endpoint does not change the verdict',
+    rules: ['verdict'],
+    reason: 'docs/reference/limits.md states it, and MetalLB reports nothing either',
+    applies: ({ client }, { kubernetes }) =>
+      client?.failure != null &&
+      kubernetes.services.get(client.name)?.pods.every(({ isReady }) => !isReady) === true,
+  },
+  {
+    name: "A pool names an interface, and no router sends the pool's range there",
+    rules: ['verdict', 'settles'],
+    reason: 'only the routers know that, and MetalLB announces such an address as well',
+    applies: ({ client }, { steps }) =>
+      steps.desired.pools.some(
+        (pool) =>
+          pool.subnet === 9 &&
+          pool.interface !== null &&
+          addressesOf(pool).includes(client?.address ?? ''),
+      ),
+  },
+  {
+    name: 'A holder that no member can reach still serves a VIP that counts as unserved',
+    rules: ['verdict'],
+    reason: "docs/reference/limits.md states that `status` gives one member's view",
+    applies: ({ client }, situation) =>
+      client?.failure === null &&
+      holdersOf(client, situation).some(({ faults }) => faults.has('filtered-ports')),
+  },
+  {
+    name: 'An address conflict is still reported for a minute after the device has gone',
+    rules: ['verdict'],
+    reason: 'no client fails, and no device says that it has left; keepalived reports nothing',
+    isBrief: true,
+    applies: ({ client, message }, { world, steps }) =>
+      client === undefined &&
+      message.includes('is also in use by') &&
+      world.now < steps.strayLeftAt + CONFLICT_ALARM_MS,
+  },
+];
+
+function holdersOf(client: Client | undefined, { network }: Situation): Machine[] {
+  return network.holdersOf(client?.address ?? '');
+}
+
+function mayHold({ service }: Client, host: string): boolean {
+  return service?.policy === 'Cluster' || service?.pods.includes(host) === true;
+}
+
+/** Whether the probe has the members that docs/guides/service-failover.md says it needs. */
+function canCompare(client: Client | undefined, { machines, network, steps }: Situation): boolean {
+  const isLocal = client?.service?.policy === 'Local';
+  const probers = machines.filter(
+    (it) =>
+      it.isAttached(subnetOf(client?.address ?? '')) &&
+      [...it.faults].every((fault) => fault === 'no-forwarding'),
+  );
+  if (isLocal && network.rejectsProbes) return false;
+  const hasReference = client?.candidates.some(({ name }) => !steps.isDrained(name)) === true;
+  return hasReference && probers.length >= (isLocal ? 3 : 2);
+}
