@@ -37,6 +37,7 @@ function stage(leader = 'b') {
   };
   const reports: ObservationReport[] = [];
   const asked: (string | undefined)[] = [];
+  const held: string[] = [];
   let tell: (view: ClusterView) => void = () => undefined;
   const reachability = new Reachability({
     clock,
@@ -76,6 +77,7 @@ function stage(leader = 'b') {
       },
     ],
     connect: async () => (world.connect === null ? null : { reason: world.connect }),
+    onHeld: (address) => held.push(address),
     report: async (report) => void reports.push(report),
   });
   const pass = async (ms: number): Promise<void> => {
@@ -95,10 +97,22 @@ function stage(leader = 'b') {
     view = { ...view, state: { ...view.state, spec: changed } };
     tell(view as unknown as ClusterView);
   };
-  return { reachability, world, reports, asked, pass, elect, add };
+  return { reachability, world, reports, asked, held, pass, elect, add };
 }
 
 describe('Reachability', () => {
+  it('learns that the leader holds a VIP from its reply, even beside that of a device', async () => {
+    const { reachability, world, held, pass } = stage();
+    world.answers = [otherMac];
+    reachability.start();
+    await pass(500);
+    assert.deepEqual(held, []);
+
+    world.answers = [otherMac, holderMac];
+    await pass(1_000);
+    assert.deepEqual(new Set(held), new Set([vip.address]));
+  });
+
   it('reaches a holder whose replies wait in a queue', async () => {
     const { reachability, world, reports, pass } = stage();
     world.delayMs = 900;
