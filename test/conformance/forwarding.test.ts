@@ -43,6 +43,11 @@ for (const { sysctl, vip, own, remote } of [
     const both = [{ address: own }, { address: remote }];
     assert.equal(host.missingSysctl(vip, [{ address: own }]), null);
     assert.equal(host.missingSysctl(vip, both), sysctl);
+    assert.equal(host.refresh(), false);
+    run(`ip route add local ${remote} dev lo`);
+    assert.deepEqual([host.refresh(), host.missingSysctl(vip, both)], [true, null]);
+    run(`ip route del local ${remote} dev lo`);
+    assert.deepEqual([host.refresh(), host.missingSysctl(vip, both)], [true, sysctl]);
 
     set(`${sysctl}=1`);
     assert.equal(host.refresh(), true);

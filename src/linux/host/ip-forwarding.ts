@@ -7,6 +7,7 @@
  * too. No other interface is read, because a node may have thousands.
  */
 import { ipBytes, ipFamily } from '../../base/ip.ts';
+import { sameData } from '../../base/same-data.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import type { ForwardPlan, IpForwarding } from '../../lb/ports.ts';
 import { RTN_LOCAL } from '../constants.ts';
@@ -18,6 +19,8 @@ import { changeSetting, dotted, settingOf } from './sysctls.ts';
 export const FORWARDING = { 4: 'net/ipv4/ip_forward', 6: 'net/ipv6/conf/all/forwarding' } as const;
 /** The offset of the route's type in struct rtmsg. */
 const TYPE_AT = 7;
+/** Looking up more routes at once would block the event loop, so they count as changed. */
+const MAX_COMPARED_ROUTES = 64;
 
 interface Route {
   readonly isLocal: boolean;
@@ -44,10 +47,14 @@ export class HostForwarding implements IpForwarding {
   }
 
   refresh(): boolean {
-    const before = [...this.#isOff];
+    const [settings, routes] = [[...this.#isOff], [...this.#routes]];
     this.#isOff.clear();
     this.#routes.clear();
-    return before.some(([name, wasOff]) => wasOff || this.#readsOff(name));
+    if (settings.some(([name, wasOff]) => this.#readsOff(name) !== wasOff)) return true;
+    // Routes matter only while a sysctl is off.
+    if (!settings.some(([, isOff]) => isOff)) return false;
+    if (routes.length > MAX_COMPARED_ROUTES) return true;
+    return routes.some(([address, route]) => !sameData(route, this.#routeTo(address)));
   }
 
   /**
