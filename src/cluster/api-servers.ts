@@ -3,7 +3,7 @@
  * backends.
  */
 import { OperatingError } from '../base/errors.ts';
-import { frontendDuty } from './assign.ts';
+import { type FrontendDuty, frontendDuty } from './assign.ts';
 import type { Crypto } from './ports.ts';
 import { withoutSpeakers } from './state/roles.ts';
 import { type ClusterState, memberById } from './state/state.ts';
@@ -25,6 +25,9 @@ export interface ApiServer {
 }
 
 type Place = Pick<ApiServer, 'address' | 'port'>;
+
+/** Replaces the DNS names of a frontend's backends, so that workers need no DNS. */
+type Resolve = (frontend: FrontendDuty) => FrontendDuty;
 
 export interface ServedPort {
   readonly port: number;
@@ -57,6 +60,7 @@ export function listApiServers(
     readonly nowWallMs: number;
     readonly onlyPorts?: readonly number[] | undefined;
   },
+  resolve: Resolve,
   isDown: (server: Place) => boolean,
   isResetting?: (server: Place) => boolean,
 ): ApiServers {
@@ -71,7 +75,12 @@ export function listApiServers(
   const frontends = state.spec.frontends.filter(
     ({ port }) => request.onlyPorts?.includes(port) ?? true,
   );
-  return apiServersOf({ ...state, spec: { ...state.spec, frontends } }, isDown, isResetting);
+  return apiServersOf(
+    { ...state, spec: { ...state.spec, frontends } },
+    resolve,
+    isDown,
+    isResetting,
+  );
 }
 
 /**
@@ -80,6 +89,7 @@ export function listApiServers(
  */
 export function apiServersOf(
   state: ClusterState,
+  resolve: Resolve,
   isDown: (server: Place) => boolean,
   isResetting?: (server: Place) => boolean,
 ): ApiServers {
@@ -89,7 +99,7 @@ export function apiServersOf(
     // Workers cannot connect directly to the backends of such a frontend, so it is left out. The
     // backends expect a PROXY protocol header, which workers do not send.
     if (frontend.proxyProtocol !== undefined) continue;
-    const { address: vip, port, backends } = frontendDuty(frontend, state);
+    const { address: vip, port, backends } = resolve(frontendDuty(frontend, state));
     const servers = backends.map(({ address, port, ...backend }) => {
       const draining = backend.draining || backend.backup === true;
       const server = { address, port, draining, ready: !isDown({ address, port }) };

@@ -1,7 +1,6 @@
 /** Replaces DNS names with IP addresses, which is all that the data paths understand. Pure. */
 import { isHostName } from '../base/host-name.ts';
 import { hostPort, inSubnet, ipFamily, isLoopback, portOf } from '../base/ip.ts';
-import type { ApiServers } from '../cluster/api-servers.ts';
 import { type BackendDuty, type FrontendDuty, hostOf } from '../cluster/assign.ts';
 import { MAX_STATIC_BACKENDS } from '../cluster/spec/defaults.ts';
 import type { Member } from '../cluster/state/state.ts';
@@ -111,15 +110,6 @@ function furtherBackends(
     }
   }
   return further;
-}
-
-/**
- * Resolves the names in the list of API servers that is sent to workers. `holdfast local` on a
- * worker can then reach the servers without needing DNS.
- */
-export function resolveApiServers(all: ApiServers, ipOf: IpOf): ApiServers {
-  const ports = all.ports.map((port) => ({ ...port, servers: resolveEach(port.servers, ipOf) }));
-  return { ...all, ports };
 }
 
 /** `host:port` with an IP address as its host; null while a name has none. */

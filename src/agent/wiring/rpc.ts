@@ -8,10 +8,9 @@ import { memberAddressProblem, subnetProblem } from '../../cluster/spec/vip-addr
 import { memberName } from '../../cluster/state/state.ts';
 import { Observations } from '../../cluster/status/observations.ts';
 import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
-import { resolveApiServers } from '../../dns/resolve.ts';
+import { frontendResolver } from '../../dns/resolve.ts';
 import { unsupportedDataPath } from '../../lb/data-path.ts';
 import { isAvoided } from '../../lb/health/health.ts';
-import type { BackendView } from '../../lb/ports.ts';
 import { rebalance } from '../../lb/rebalance.ts';
 import { lowerTcpDelays } from '../../linux/sockets/tcp-options.ts';
 import { bootstrapService } from '../../pki/agent/bootstrap.ts';
@@ -90,15 +89,13 @@ export function wireRpc(c: Components): Rpc {
     operations: new Control(ports),
     forwarded: new Control({ ...ports, peer: null }),
     apiServers: (token, onlyPorts) =>
-      resolveApiServers(
-        listApiServers(
-          c.node.view(),
-          ports.crypto,
-          { token, onlyPorts, nowWallMs: clock.wallNow() },
-          (server) => isAvoided(backendAt(c, server)),
-          (server) => backendAt(c, server)?.resetting === true,
-        ),
-        c.addresses.ipOf,
+      listApiServers(
+        c.node.view(),
+        ports.crypto,
+        { token, onlyPorts, nowWallMs: clock.wallNow() },
+        frontendResolver(c.node.view().state.members, c.addresses.ipOf, c.addresses.otherIpsOf),
+        ({ address, port }) => isAvoided(c.lb.backendAt(address, port)),
+        ({ address, port }) => c.lb.backendAt(address, port)?.resetting === true,
       ),
     bootstrap: bootstrapService(paths.pki, c.node, () => c.rpc.operations),
     local: { path: paths.socket, peerOf: localPeer, gid: readersGid() },
@@ -163,13 +160,4 @@ function vipsWithBackends(c: Components): ReadonlySet<string> {
   return new Set(views.map(({ address }) => address)).difference(
     new Set(down.map(({ address }) => address)),
   );
-}
-
-/** A backend's state according to this host's health checks. */
-function backendAt(
-  c: Components,
-  server: Pick<BackendView, 'address' | 'port'>,
-): BackendView | undefined {
-  const address = c.addresses.ipOf(server.address);
-  return address === null ? undefined : c.lb.backendAt(address, server.port);
 }

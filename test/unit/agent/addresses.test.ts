@@ -3,8 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
+import { apiServersOf } from '../../../src/cluster/api-servers.ts';
 import type { FrontendDuty } from '../../../src/cluster/assign.ts';
 import { MAX_STATIC_BACKENDS } from '../../../src/cluster/spec/defaults.ts';
+import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { DnsCache } from '../../../src/dns/dns-cache.ts';
 import {
   frontendResolver,
@@ -114,4 +117,25 @@ test('a member, and a backend without a health check, have only one address', ()
   const records = ['10.0.0.1', '10.0.0.2'];
   assert.deepEqual(backendsOf(['n1.test'], records), ['n1.test:80 10.0.0.1']);
   assert.deepEqual(backendsOf(['web.test'], records, 'none'), ['web.test:80 10.0.0.1']);
+});
+
+test('workers learn each address of a name, with its own health', () => {
+  const vip = '10.0.0.100';
+  const backends = { static: [{ address: 'api.test', port: 6443 }] };
+  const frontends = [{ name: 'kube-apiserver', vip, port: 6443, backends }];
+  const { spec } = parseSpecDocument(
+    { apiVersion: 'holdfast/v1', kind: 'Cluster', spec: { vips: [{ address: vip }], frontends } },
+    { unsupportedDataPath: () => null },
+  );
+  const state: unknown = { spec, members: [] };
+  const resolve = frontendResolver(
+    [],
+    () => '10.0.0.1',
+    () => ['10.0.0.2'],
+  );
+  const { ports } = apiServersOf(state as ClusterState, resolve, (it) => it.address === '10.0.0.1');
+  assert.deepEqual(
+    ports[0]?.servers.map(({ address, ready }) => `${address} ${ready}`),
+    ['10.0.0.1 false', '10.0.0.2 true'],
+  );
 });
