@@ -33,9 +33,9 @@ export interface CoordinatorInput {
   /** The nodes whose established connections may be reset. */
   readonly resetNodes: readonly string[];
   /**
-   * Whether `--mark-dead-pods` is set. With that flag, the connections to all pods on `resetNodes`
-   * are reset. Without it, connections are reset only if Kubernetes has already withdrawn their
-   * endpoint from its Service.
+   * Whether `--mark-dead-pods` is set. With that flag, the connections to the pods on `resetNodes`
+   * are reset, except those to a Service's last endpoints. Without it, connections are reset only
+   * if Kubernetes has already withdrawn their endpoint from its Service.
    */
   readonly marksPods: boolean;
   /** The other members that the leader hears. */
@@ -153,7 +153,7 @@ function resetsOf(
   { addresses }: Suspect,
   marksPods: boolean,
 ): Pick<NodeAddresses, 'pods' | 'hosts'> | undefined {
-  if (marksPods) return addresses;
+  if (marksPods) return addresses?.sparesHosts ? { ...addresses, hosts: [] } : addresses;
   if (addresses?.withdrawn === undefined) return undefined;
   const { withdrawn, hosts } = addresses;
   return {

@@ -5,7 +5,12 @@
  */
 import { ipFamily } from '../../base/ip.ts';
 import { fairShare, namespaceOf } from './fair-share.ts';
-import { portKey, type ServiceSummary, type SliceSummary } from './summaries.ts';
+import {
+  portKey,
+  type ServiceSummary,
+  type SliceEndpoint,
+  type SliceSummary,
+} from './summaries.ts';
 
 /** The maximum size of the map as uncompressed JSON. Parsing a larger map would stall an agent. */
 export const MAX_MAP_BYTES = 4 * 1024 * 1024;
@@ -75,9 +80,11 @@ export interface Pod {
 
 export interface NodeAddresses {
   readonly node: string;
-  /** The addresses of the node's pods. Empty unless `--mark-dead-pods` is set. */
+  /** With `--mark-dead-pods`, the addresses of the node's pods, except {@link lastEndpoints}. */
   readonly pods: readonly string[];
   readonly hosts: readonly string[];
+  /** Set if one of `hosts` is among the {@link lastEndpoints}, as a `hostNetwork` pod can be. */
+  readonly sparesHosts?: true;
   /**
    * The addresses whose open connections may be reset without `--mark-dead-pods`, because
    * Kubernetes has withdrawn them from their Services; see withdrawals.ts.
@@ -99,6 +106,8 @@ export interface MapInput {
   /** The name of the node that has each address. */
   readonly hosts: ReadonlyMap<string, string>;
   readonly listsPods: boolean;
+  /** The nodes that are confirmed dead. */
+  readonly deadNodes?: readonly string[];
   /** By node, the addresses for {@link NodeAddresses.withdrawn}. */
   readonly withdrawn?: ReadonlyMap<string, readonly string[]>;
 }
@@ -118,7 +127,12 @@ export function endpointMap(input: MapInput): EndpointMap {
     admitted.has(it.key) ? routesOf(it, byService.get(it.key) ?? []) : [],
   );
   const pods = podsOf(slices, services, admitted).filter(({ address }) => !hosts.has(address));
-  const podsOn = Map.groupBy(listsPods ? pods : [], ({ node }) => node);
+  const last = listsPods ? lastEndpoints(byService.values(), input.deadNodes ?? []) : [];
+  const spared = new Set(
+    last.flatMap(({ address, podId }) => (podId ? [address, podId] : address)),
+  );
+  const isListed = ({ address, id }: Pod): boolean => !spared.has(address) && !spared.has(id);
+  const podsOn = Map.groupBy(listsPods ? pods.filter(isListed) : [], ({ node }) => node);
   const omitted = [...byService]
     .filter(([key]) => !admitted.has(key))
     .map(([, own]) => own.flatMap(({ endpoints }) => endpoints.filter((it) => it.isReady)))
@@ -127,10 +141,30 @@ export function endpointMap(input: MapInput): EndpointMap {
     node,
     pods: podsOn.get(node)?.map(({ address }) => address) ?? [],
     hosts: own.map(([address]) => address),
+    ...(own.some(([address]) => spared.has(address)) && { sparesHosts: true as const }),
     withdrawn: input.withdrawn?.get(node),
     omitted: omitted.filter((it) => it.has(node)).length,
   }));
   return { routes, pods, nodes };
+}
+
+/**
+ * The ready endpoints whose Service has none on another live node, in their address family. If
+ * their node seems dead, such pods are not marked as not ready (dead-pod-plan.ts), so that the
+ * Service keeps working if the node is alive after all. Their connections must not be reset either.
+ * They are found before their node fails, because the controller may fail along with it.
+ */
+function lastEndpoints(
+  services: Iterable<readonly SliceSummary[]>,
+  deadNodes: readonly string[],
+): SliceEndpoint[] {
+  return [...services].flatMap((slices) => {
+    const ready = slices.flatMap((it) => it.endpoints).filter((it) => it.isReady && !it.isFailing);
+    return [...Map.groupBy(ready, ({ address }) => ipFamily(address)).values()].flatMap((all) => {
+      const live = new Set(all.map(({ node }) => node)).difference(new Set(deadNodes));
+      return all.filter(({ node }) => live.size === (live.has(node) ? 1 : 0));
+    });
+  });
 }
 
 /**

@@ -70,6 +70,8 @@ export interface SliceEndpoint {
   readonly node: string | null;
   readonly zones?: readonly string[];
   readonly isReady: boolean;
+  /** Set if the pod is not ready, although `publishNotReadyAddresses` lists it as ready. */
+  readonly isFailing?: true;
   /** Null unless Kubernetes has derived the endpoint from a pod. */
   readonly podId: string | null;
   /**
@@ -148,6 +150,7 @@ export function sliceSummary({ metadata, endpoints, ports }: V1EndpointSlice): S
         node: it.nodeName || null,
         ...(zones && { zones }),
         isReady: it.conditions?.ready !== false,
+        ...(it.conditions?.serving === false && { isFailing: true as const }),
         podId: isFromPods ? uid.slice(-POD_ID_CHARS) : null,
         hasIdentity: Boolean(it.hostname) || (ordinal.test(pod) && !deploymentSuffix.test(pod)),
       };

@@ -44,6 +44,7 @@ export interface EndpointFeedDeps {
 interface NodeFacts {
   readonly hosts: ReadonlyMap<string, string>;
   readonly suspects: ReadonlyMap<string, NodeReadiness>;
+  readonly deadNodes: readonly string[];
 }
 
 /** An instance lasts for one session of the controller with an API server. */
@@ -153,6 +154,7 @@ function factsOf(nodes: readonly KubeNode[], config: ControllerConfig): NodeFact
   return {
     hosts: hostsOf(nodes, config),
     suspects: new Map(suspected.map((name) => [name, readinessOf(name)])),
+    deadNodes: config.deadNodes?.confirmed ?? [],
   };
 }
 

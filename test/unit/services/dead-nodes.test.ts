@@ -165,6 +165,34 @@ test('only a host that answers at neither port is confirmed, and then reset', as
   }
 });
 
+test("with marks, only a Service's last endpoints are spared the resets", async () => {
+  const fixture = await Fixture.create();
+  const resetsWith = async (...only: V1Endpoint[]): Promise<unknown> => {
+    const slices = [slice('web', all), slice('db', only)];
+    fixture.leader.setMap(mapOf([service('web'), service('db')], slices));
+    await fixture.run(10_000);
+    const { resetPods, resetHosts } = fixture.rules.get('n2') ?? assert.fail('no rules');
+    return [...resetPods, ...resetHosts];
+  };
+  const db = (more: object = {}): V1Endpoint => pod(4, { addresses: ['10.244.4.3'], ...more });
+  const [others, everything] = [
+    ['10.244.4.2', '10.0.0.4'],
+    ['10.244.4.2', '10.244.4.3', '10.0.0.4'],
+  ];
+  fixture.connection.marksDeadPods = true;
+  fixture.stop('n4', 'silent');
+  assert.deepEqual(await resetsWith(db()), others);
+  assert.deepEqual(await resetsWith(db(), pod(2, { conditions: { ready: false } })), others);
+  assert.deepEqual(
+    await resetsWith(db({ addresses: ['10.0.0.4'] })),
+    ['10.244.4.2'],
+    'hostNetwork',
+  );
+  assert.deepEqual(await resetsWith(db(), pod(2)), everything, 'a replacement is ready');
+  for (const conditions of [{ ready: false }, { ready: true, serving: false }])
+    assert.deepEqual(await resetsWith(db({ conditions })), everything, 'Kubernetes has given up');
+});
+
 test('a member that reaches the node has no rules, and prevents its confirmation', async () => {
   const fixture = await Fixture.create();
   fixture.connection.marksDeadPods = true;
