@@ -12,7 +12,7 @@ import { beat } from './agent/watchdog.ts';
 import { assemble } from './agent/wiring/assemble.ts';
 import type { AgentDeps, Components } from './agent/wiring/components.ts';
 import { checkRules } from './agent/wiring/rule-check.ts';
-import { sleep, systemClock, type Timer } from './base/clock.ts';
+import { sleep, systemClock, type Timer, within } from './base/clock.ts';
 import { describeError } from './base/errors.ts';
 import { createLogger } from './base/log.ts';
 import { shareTurnsWith } from './base/slices.ts';
@@ -65,6 +65,11 @@ const RELEASE_AFTER_MS = 200;
  * that do not go through the VIP, because those that do have ended with its release.
  */
 const DRAIN_MS = 100;
+/**
+ * systemd and the kubelet kill an agent 15 s after they have asked it to stop. So a stopping agent
+ * waits for Service VIPs and their clients only until this much of that time has passed.
+ */
+const STOP_WAITS_MS = 12_500;
 
 export interface AgentOptions extends Pick<AgentDeps, 'prepareRejoin'> {
   readonly paths: Paths;
@@ -265,7 +270,10 @@ class Agent {
    */
   async #stop(): Promise<void> {
     const c = this.#components;
-    const { log, notifier } = c.deps;
+    const { clock, log, notifier } = c.deps;
+    const giveUpAt = clock.now() + STOP_WAITS_MS;
+    const waitFor = (part: string, step: () => Promise<void>): Promise<unknown> =>
+      within(clock, Math.max(0, giveUpAt - clock.now()), attempt(log, part, step));
     notifier.stopping();
     log.info('agent.stopping');
     c.monitors.stopMonitoring();
@@ -290,13 +298,13 @@ class Agent {
     // clients still send to it (`linger`). Normally that step follows below, after the Raft node
     // has stopped. A sole voter takes it here, while it still leads, because no other member would
     // take over as leader.
-    await attempt(log, 'grants', () => c.member.grants.leave(() => c.member.serviceVips.linger()));
+    await waitFor('grants', () => c.member.grants.leave(() => c.member.serviceVips.linger()));
     await attempt(log, 'node', () => c.node.stop());
     c.addresses.stop();
     await attempt(log, 'vip', () => c.vips.retire());
-    await sleep(c.deps.clock, CLAIM_MS);
+    await sleep(clock, CLAIM_MS);
     paceTcxChanges(null);
-    await attempt(log, 'handover', () => c.member.serviceVips.linger());
+    await waitFor('handover', () => c.member.serviceVips.linger());
     await attempt(log, 'services', () => c.member.serviceVips.stop());
     await attempt(log, 'routes', () => c.routing.stop());
     await attempt(log, 'lb', () => c.lb.stop(DRAIN_MS));

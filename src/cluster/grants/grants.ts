@@ -47,11 +47,11 @@ import { allVips } from './host.ts';
  */
 const LEAVE_STEP_MS: Millis = 300;
 /**
- * Many VIPs move in batches, which on busy hosts can take longer than the 15 s after which systemd
- * kills a stopping agent. A killed leader does not hand over the control-plane VIP. So if any step
- * has taken longer than {@link LEAVE_STEP_MS}, the agent waits only this long for all the moves.
+ * Many VIPs move in batches, which can take longer than the 15 s after which systemd kills a
+ * stopping agent. A killed leader does not hand over the control-plane VIP. So the agent waits only
+ * this long for all the moves. The remaining VIPs then fail over together, when its grant ends.
  */
-const SLOW_MOVES_MS: Millis = 5_000;
+const ALL_MOVES_MS: Millis = 9_500;
 /** The longest that a stopping sole voter waits for other members to learn of their new VIPs. */
 const LAST_MOVES_MS: Millis = 3_000;
 const LAST_MOVES_POLL_MS: Millis = 20;
@@ -199,18 +199,13 @@ export class Grants {
     // as live until its grant ends, and could give it the VIPs of another member that stops just
     // then.
     this.#report(node.view());
-    const slowUntil = clock.now() + SLOW_MOVES_MS;
+    const giveUpAt = clock.now() + ALL_MOVES_MS;
     let before = Number.POSITIVE_INFINITY;
-    let isSlow = false;
     for (let left = this.#stepsLeft(); left > 0 && left < before; left = this.#stepsLeft()) {
       before = left;
-      const slowStepMs = Math.min(node.timing().timing.promiseMs, slowUntil - clock.now());
-      const stepMs = Math.max(LEAVE_STEP_MS, slowStepMs);
-      // With many VIPs, this agent can itself take long to apply a move that has arrived in time.
-      // A timer cannot fire during that work, so it does not make the step count as slow.
-      const slowTimer = clock.after(LEAVE_STEP_MS, () => {
-        isSlow = true;
-      });
+      const patienceMs = Math.max(LEAVE_STEP_MS, node.timing().timing.promiseMs);
+      const stepMs = Math.min(patienceMs, giveUpAt - clock.now());
+      if (stepMs <= 0) return;
       await new Promise<void>((resolve) => {
         const timer = clock.after(stepMs, resolve);
         this.#onChange = () => {
@@ -219,8 +214,6 @@ export class Grants {
           resolve();
         };
       });
-      slowTimer.cancel();
-      if (isSlow && clock.now() >= slowUntil) return;
     }
   }
 

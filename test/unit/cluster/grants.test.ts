@@ -315,22 +315,15 @@ for (const [promiseMs, waitMs] of [
   });
 }
 
-/**
- * How long a stopping agent waits for 200 VIPs, of which five move in each step.
- *
- * @param busyMs how long the agent itself then takes to apply the step
- */
-async function waitedMs(
-  stepMs: (step: number) => number,
-  busyMs: (step: number) => number = () => 0,
-): Promise<number> {
+/** How long a stopping agent waits for its VIPs, of which five move in each step. */
+async function waitedMs(vipCount: number, stepMs: number): Promise<number> {
   const spec = { ...emptyState.spec, pools: [pool] };
   const stateWith = (count: number): ClusterState => {
     const own = { owner: 'a', revoked: false, index: 1 };
     const assignments = new Map(Array.from({ length: count }, (_, at) => [`10.0.0.${at}`, own]));
     return { ...emptyState, spec, services: { ...noServices, assignments } };
   };
-  let state = stateWith(200);
+  let state = stateWith(vipCount);
   const clock = new FakeClock();
   const grants = new Grants({
     clock,
@@ -348,24 +341,19 @@ async function waitedMs(
   const leaving = grants.leave().then(() => true);
   const start = clock.now();
   for (let step = 1; !(await Promise.race([leaving, setImmediate(false)])); step++) {
-    clock.advance(stepMs(step));
-    clock.pause(busyMs(step));
-    state = stateWith(200 - 5 * step);
+    clock.advance(stepMs);
+    state = stateWith(vipCount - 5 * step);
     grants.update();
   }
   return clock.now() - start;
 }
 
-test('slow moves of many VIPs do not keep a stopping agent until systemd kills it', async () => {
-  assert.equal(await waitedMs(() => 1_000), 5_000);
-  assert.equal(await waitedMs((step) => (step === 1 ? 400 : 200)), 5_000);
+test('the moves of many VIPs do not keep a stopping agent until systemd kills it', async () => {
+  assert.equal(await waitedMs(200, 500), 9_500);
+  assert.equal(await waitedMs(1_000, 100), 9_500);
 });
 
-test('a stopping agent waits for all of its VIPs while each step is quick', async () => {
-  assert.equal(await waitedMs(() => 200), 8_000);
-});
-
-test("a stopping agent's own work does not make a step count as slow", async () => {
-  const busyMs = (step: number): number => (step === 3 ? 150 : 0);
-  assert.equal(await waitedMs(() => 200, busyMs), 8_150);
+test('a stopping agent waits for all of its VIPs if they move in time', async () => {
+  assert.equal(await waitedMs(200, 200), 8_000);
+  assert.equal(await waitedMs(35, 1_000), 7_000);
 });
