@@ -192,9 +192,14 @@ export class LinkMembers {
    *
    * @param countOf how many beacons the kernel has received from a MAC
    */
-  readBeacons(members: readonly Member[], countOf: (mac: string) => number): void {
+  readBeacons(
+    members: readonly Member[],
+    countOf: (mac: string) => number,
+    lacksGrant: boolean,
+  ): void {
     this.#beaconsReadAt = this.#deps.clock.now();
     for (const peer of this.#peersOf(members)) {
+      peer.endBoot(this.#beaconsReadAt, lacksGrant);
       for (const mac of peer.member.macs) {
         const count = countOf(mac);
         if (count > (peer.beacons.get(mac) ?? count)) {

@@ -45,6 +45,11 @@ const FORGET_MS: Millis = 10_000;
  */
 const FORGET_LOST_MS: Millis = 1_500;
 /**
+ * A host that is back without its agent is treated as rebooted only for this long, because that
+ * agent may stay down. By then, Kubernetes has withdrawn any pods that the host has lost.
+ */
+const BOOT_MS: Millis = 120_000;
+/**
  * The time of an event that has not happened. It is not -Infinity, because sorting subtracts two
  * such times, and `2 * NEVER` must sort as earlier still.
  */
@@ -54,7 +59,7 @@ export const NEVER: Millis = -1e15;
  * Invariants:
  *
  * - `mayBeBooting` and `hasFailed` are set only if a beacon has been heard, because only a beacon
- *   clears them.
+ *   clears them promptly.
  * - A member that is lost is also gone, and a member that is gone is also silent.
  * - After any sign of life, the member is no longer silent, gone or lost.
  */
@@ -80,15 +85,15 @@ export class Peer {
   answers: 'ping' | 'request' | null = null;
   /**
    * A rebooting host answers pings long before it can serve, so it gets no new connections while
-   * this is set. Set when the host is gone while other members answer. Cleared only by a beacon.
+   * this is set. Set when the host is gone while other members answer. Cleared by a beacon, and
+   * by {@link endBoot}.
    */
   mayBeBooting = false;
   /**
    * Whether the member's whole host seems to have failed, as in a power cut: its beacons and its
    * replies ended together, and it was then lost. While this is set, packets of its old connections
-   * get a reset, even if its kernel answers again. Only a beacon clears the flag. So it is not set
-   * if the agent had stopped before the host fell silent, because that agent might never send
-   * another beacon.
+   * get a reset, even if its kernel answers again. It is cleared like `mayBeBooting`. So it is not
+   * set if the agent had stopped before the host fell silent, because no beacon might follow.
    */
   hasFailed = false;
   /**
@@ -112,6 +117,7 @@ export class Peer {
   nextRequestAt = NEVER;
   /** For each of the member's MACs, the kernel's count of its beacons at the last reading. */
   readonly beacons = new Map<string, number>();
+  #bootEndsAt = NEVER;
 
   constructor(member: Member) {
     this.member = member;
@@ -150,9 +156,16 @@ export class Peer {
     this.silence.miss(now, mayBeStalled);
     this.hasFailed ||=
       this.isLost() && this.beaconAt > Math.max(NEVER, this.heardAt - LATE_REPLY_MS);
-    // Only a beacon clears `mayBeBooting`. So it is set only if a beacon has been heard before; on
-    // a network that drops beacons, it would stay set for ever.
     if (this.beaconAt > NEVER && this.silence.isGone() && !areAllSilent()) this.mayBeBooting = true;
+    if (this.isSilent(SILENCE_GRACE_MS)) this.#bootEndsAt = now + BOOT_MS;
+  }
+
+  /** Call in each round. Without a grant, this host learns of no lost pod, so it keeps waiting. */
+  endBoot(now: Millis, lacksGrant: boolean): void {
+    if (lacksGrant) this.#bootEndsAt = now + BOOT_MS;
+    if (now < this.#bootEndsAt) return;
+    this.mayBeBooting = false;
+    this.hasFailed = false;
   }
 
   /**

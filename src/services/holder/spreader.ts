@@ -298,7 +298,7 @@ export class Spreader {
   }
 
   #round(): void {
-    const { clock, selfId, table } = this.#deps;
+    const { clock, selfId, table, lacksGrant } = this.#deps;
     const startedAt = clock.now();
     const all = this.#state.members.filter(canServe);
     // Each host lists the members starting after itself, so that they do not all probe the same one
@@ -311,7 +311,7 @@ export class Spreader {
     const probes = links.map(([index, peers]) => {
       if (checksProgram) table.attach(index);
       if (this.#phase === 'running') peers.sendBeacon();
-      peers.members.readBeacons(others, (mac) => table.beaconsFrom(index, mac));
+      peers.members.readBeacons(others, (mac) => table.beaconsFrom(index, mac), lacksGrant());
       return peers.members.probes.check(others, isPrompt ? 0 : at * ROUND_MS);
     });
     if (startedAt >= this.#expireAt) void this.#expire();

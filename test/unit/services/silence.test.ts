@@ -411,3 +411,23 @@ test('a spread node stays gone only if its agent has ended with the silence', as
     assert.equal(state, stoppedForMs === 0 ? 'gone' : 'passive');
   }
 });
+
+for (const hasGrant of [true, false]) {
+  const outcome = hasGrant ? 'is used again in the end' : 'stays out while there is no quorum';
+  test(`a spread node that is back without its agent ${outcome}`, async () => {
+    const { segment, cluster, first, second } = await begin({ isSpread: true });
+    const { plans } = first.responder.spreads;
+    const treatment = (): unknown => [
+      plans.get(vip)?.macs.includes(second.mac),
+      first.responder.spreads.peers.find(({ mac }) => mac === second.mac)?.state,
+    ];
+    for (const host of cluster.hosts) host.hasGrant = hasGrant;
+    cluster.kill(Object.assign(second, { isPlugged: false }));
+    await segment.run(15_000);
+    second.isPlugged = true;
+    await segment.run(110_000);
+    assert.deepEqual(treatment(), [false, 'gone']);
+    await segment.run(15_000);
+    assert.deepEqual(treatment(), hasGrant ? [true, 'passive'] : [false, 'gone']);
+  });
+}
