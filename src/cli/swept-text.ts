@@ -3,8 +3,8 @@ import { abridged } from '../base/words.ts';
 import type { Swept } from '../linux/cleanup.ts';
 
 const spreadingText =
-  "kept the Service VIP responder, which passes spread Services' connections on to their nodes; " +
-  '`holdfast cleanup --host` removes it';
+  "kept the Service VIP responder, which passes spread Services' connections on to their nodes " +
+  'for about a minute; `holdfast cleanup --host` removes it';
 
 export function sweptText(done: Swept): string {
   const { removed, restored = [], failed = [], inUse = [], mute = [], kept = [] } = done;

@@ -50,6 +50,7 @@ export interface SweepOptions {
    * Keeps the responder even without such VIPs. Set this if a killed agent was spreading
    * connections. Until its VIPs have moved, clients still send this host the packets of other
    * nodes' connections, and the service proxy would reset them unless the responder passes them on.
+   * The responder expires by itself (`has_expired` in responder.bpf.c).
    */
   readonly isSpreading?: boolean;
 }

@@ -213,6 +213,8 @@ export interface Responder extends Fence {
    * closed the fence, unless the responder gives them up because another host claims them.
    */
   extendSole(deadline: Millis): void;
+  /** Sets when the responder begins to pass all packets, except those of sole VIPs. */
+  expireAt(deadline: Millis): void;
   /** Sets the terms on which a VIP is held. The default is `exclusive`, which cannot be sole. */
   setHoldMode(address: string, holdMode: HoldMode, isSole?: boolean): void;
   /**

@@ -95,6 +95,7 @@ export class FakeResponder implements Responder {
   readonly holdModes = new Map<string, HoldMode>();
   readonly sole = new Set<string>();
   soleDeadline: Millis = 0;
+  expiresAt: Millis = Number.POSITIVE_INFINITY;
   isActive = false;
   ownMacs: ReadonlySet<string> = new Set();
   grantDeadline: Millis = 0;
@@ -146,6 +147,10 @@ export class FakeResponder implements Responder {
   extendSole(deadline: Millis): void {
     this.soleDeadline = deadline;
     this.onChange();
+  }
+
+  expireAt(deadline: Millis): void {
+    this.expiresAt = deadline;
   }
 
   activate(): void {

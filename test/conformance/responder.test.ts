@@ -144,6 +144,36 @@ for (const { vip, host, type } of families) {
     responder.claims();
   });
 
+  test(`an expired responder leaves ${vip} alone, unless it is sole`, async (t) => {
+    const pings = (): boolean => {
+      run(`ip -n ${peer} neigh replace ${vip} lladdr ${mac} nud reachable dev eth0`);
+      try {
+        return run(`ip netns exec ${peer} ping -c1 -W0.3 ${vip}`) !== '';
+      } catch {
+        return false;
+      }
+    };
+    t.after(() => {
+      responder.expireAt(rawNow() + HOUR_MS);
+      responder.setHoldMode(vip, 'exclusive');
+    });
+    // The VIP is also a local address, so the kernel answers a ping that the responder lets pass.
+    hold([vip]);
+    responder.silence(vip);
+    responder.expireAt(rawNow() + HOUR_MS);
+    assert.equal(pings(), false);
+    responder.expireAt(rawNow() + 20);
+    await until(pings, { what: 'the expiry' });
+
+    hold([vip]);
+    responder.shut();
+    responder.setHoldMode(vip, 'kept', true);
+    responder.extendSole(rawNow() + HOUR_MS);
+    assert.equal(await answers(vip), true);
+    responder.extendSole(0);
+    assert.deepEqual([await answers(vip), pings()], [false, true]);
+  });
+
   test(`${vip} is held without answers if it has no link`, async () => {
     const own = new Wire('eth0');
     hold([vip]);

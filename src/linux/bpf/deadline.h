@@ -17,6 +17,8 @@ enum cell {
   CELL_HOLD_DEADLINE = 3,
   /* End of the Service VIPs that no other member can hold, which outlast the agent. */
   CELL_SOLE_DEADLINE = 4,
+  /* When the responder takes its agent for gone. The agent postpones this while it runs. */
+  CELL_AGENT_DEADLINE = 5,
 };
 
 /* Whether the deadline in `cell` is in the future. A missing deadline counts as expired. */

@@ -23,8 +23,9 @@ export const Cell = {
   grantDeadline: 2,
   holdDeadline: 3,
   soleDeadline: 4,
+  agentDeadline: 5,
 } as const;
-export const CELL_COUNT = 5;
+export const CELL_COUNT = 6;
 export const KEY_BYTES = 16;
 export const MEMBER_KEY_BYTES = 8;
 

@@ -71,6 +71,18 @@ static __always_inline bool is_held(struct ip_address address, const struct serv
          (is_renewed || (*mode & HOLD_MODE_SOLE && deadline_is_valid(CELL_SOLE_DEADLINE)));
 }
 
+/*
+ * A responder outlasts a killed agent, but its ports and VIPs grow outdated. So once no restart can
+ * be expected, it leaves an address alone, as if it were detached. A sole VIP has longer.
+ */
+static __always_inline bool has_expired(struct ip_address address) {
+  const __u64 *deadline = lookup_u32(&cells, CELL_AGENT_DEADLINE);
+  if (!deadline || *deadline == 0 || bpf_ktime_get_ns() < *deadline)
+    return false;
+  const __u32 *mode = bpf_map_lookup_elem(&hold_modes, &address);
+  return !(mode && *mode & HOLD_MODE_SOLE && deadline_is_valid(CELL_SOLE_DEADLINE));
+}
+
 /* The fence of a VIP that may be held without a grant only stops it from attracting traffic. */
 static __always_inline bool drops_traffic(struct ip_address address,
                                           const struct service_vip *vip) {
@@ -110,7 +122,8 @@ static __always_inline int receive_arp(struct __sk_buff *skb) {
   __be32 target = load_be32(skb, ARP_TARGET_IP);
   note_claim(ipv4_mapped(sender), mac);
   const struct service_vip *vip = find(ipv4_mapped(target));
-  if (!vip || sender == target || load_u16(skb, ARP_OPERATION) != ARPOP_REQUEST)
+  if (!vip || sender == target || load_u16(skb, ARP_OPERATION) != ARPOP_REQUEST ||
+      has_expired(ipv4_mapped(target)))
     return TC_ACT_UNSPEC;
   const __u8 *reply = reply_for(skb, ipv4_mapped(target), vip);
   if (!reply || bpf_skb_store_bytes(skb, 0, reply, ARP_FRAME_SIZE, 0) ||
@@ -161,7 +174,7 @@ static __always_inline bool address_reply(struct __sk_buff *skb, struct ip_addre
 static __always_inline int receive_solicitation(struct __sk_buff *skb) {
   struct ip_address target = load_ipv6(skb, NDISC_TARGET);
   const struct service_vip *vip = find(target);
-  if (!vip)
+  if (!vip || has_expired(target))
     return TC_ACT_UNSPEC;
   const __u8 *reply = reply_for(skb, target, vip);
   if (!reply || load_u8(skb, offsetof(struct ipv6hdr, hop_limit)) != NDISC_HOP_LIMIT)
@@ -208,6 +221,8 @@ static __always_inline int receive_ip(struct __sk_buff *skb, struct ip_address a
   struct handover *handover = bpf_map_lookup_elem(&handovers, &address);
   int if_unknown = TC_ACT_UNSPEC;
   if (vip) {
+    if (has_expired(address))
+      return TC_ACT_UNSPEC;
     /* A fenced host still serves the connections that the new holder spreads to it. */
     if (drops_traffic(address, vip) &&
         !(handover && handover->is_spread && peer_state(handover, load_source_mac(skb)) != NO_PEER))
@@ -223,7 +238,9 @@ static __always_inline int receive_ip(struct __sk_buff *skb, struct ip_address a
     } else if (verdict != TC_ACT_UNSPEC)
       return verdict;
   }
-  return handover ? hand_over(skb, handover, address, opaque(if_unknown)) : if_unknown;
+  if (!handover || (!vip && has_expired(address)))
+    return if_unknown;
+  return hand_over(skb, handover, address, opaque(if_unknown));
 }
 
 static __always_inline bool has_vlan(struct __sk_buff *skb) {
@@ -334,7 +351,7 @@ int responder_egress(struct __sk_buff *skb) {
   else
     return TC_ACT_UNSPEC;
   const struct service_vip *vip = find(address);
-  if (vip && !is_held(address, vip) && !may_leave(skb, address, vip))
+  if (vip && !is_held(address, vip) && !may_leave(skb, address, vip) && !has_expired(address))
     return TC_ACT_SHOT;
   if (skb->protocol != bpf_htons(ETH_P_ARP))
     note_reply(skb, address);

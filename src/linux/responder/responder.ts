@@ -135,6 +135,7 @@ class EbpfResponder implements Responder {
   readonly #deadline = new KernelDeadline(this.#maps.cells, Cell.holdDeadline);
   readonly #grant = new KernelDeadline(this.#maps.cells, Cell.grantDeadline);
   readonly #sole = new KernelDeadline(this.#maps.cells, Cell.soleDeadline);
+  readonly #agent = new KernelDeadline(this.#maps.cells, Cell.agentDeadline);
   readonly #attachments = DIRECTIONS.map((direction) => {
     const code =
       direction === 'ingress'
@@ -295,6 +296,10 @@ class EbpfResponder implements Responder {
 
   extendSole(deadline: Millis): void {
     this.#sole.set(deadline);
+  }
+
+  expireAt(deadline: Millis): void {
+    this.#agent.set(deadline);
   }
 
   allow(address: string, ports: readonly OpenPort[]): void {

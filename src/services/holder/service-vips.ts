@@ -16,11 +16,12 @@
  * other members. After 10 s, n1 starts afresh.
  */
 
-import type { Millis } from '../../base/clock.ts';
+import type { Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { guardedClock } from '../../base/slices.ts';
 import type { GrantedVip, GrantHolder } from '../../cluster/grants/grants.ts';
 import { allVips, responderFailed } from '../../cluster/grants/host.ts';
+import { RESTART_MS } from '../../cluster/spec/graceful-restart.ts';
 import type { Allocation } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
@@ -45,6 +46,12 @@ import { stateName } from './vip-state.ts';
 
 /** After an error, this host refuses all Service VIPs for this long. */
 const RETRY_MS: Millis = 10_000;
+/**
+ * How long the responder works on after its agent's last sign of life. Routers may send to this
+ * host for `RESTART_MS`. The rest covers the time between renewals, and the kernel's margin.
+ */
+const OUTLAST_MS: Millis = RESTART_MS + 15_000;
+const PROLONG_EVERY_MS: Millis = 5_000;
 const noVips: readonly string[] = [];
 
 export interface ServiceVipsDeps
@@ -80,6 +87,8 @@ export class ServiceVips implements GrantHolder {
   readonly #egressVips = new EgressVips();
   /** Loaded by the first {@link #begin}, and then kept, even after an error. */
   #responder: Responder | null = null;
+  /** Repeats {@link #prolong}, from {@link #begin} until the responder is given up. */
+  #prolonging: Timer | null = null;
   #handover: ConnectionHandover | null = null;
   #spreader: Spreader | null = null;
   /** Set by the first call of {@link linger}, so that later calls share the same wait. */
@@ -346,6 +355,7 @@ export class ServiceVips implements GrantHolder {
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#failure = { reason: 'the agent is stopping', retryAt: Number.POSITIVE_INFINITY };
+    this.#prolonging?.cancel();
     this.#keeper.stop();
     this.#takeover.stop();
     const sole = this.#release(this.#deps.responders?.soleRecord !== undefined);
@@ -378,6 +388,7 @@ export class ServiceVips implements GrantHolder {
     this.#responder ??= this.#load();
     const responder = this.#responder;
     if (responder === null) return null;
+    this.#prolong(responder);
     // An earlier error may have left VIPs in the responder. Remove them before the fence opens
     // again.
     responder.arm([]);
@@ -429,6 +440,14 @@ export class ServiceVips implements GrantHolder {
     this.#followMoves();
     granted.assign(this.#assigned, this.#state, !this.#keeper.lacksGrant());
     return granted;
+  }
+
+  /** Keeps the responder from expiring. This needs a timer, because grants may have ended. */
+  #prolong(responder: Responder): void {
+    const { clock } = this.#deps;
+    responder.expireAt(clock.now() + OUTLAST_MS);
+    this.#prolonging?.cancel();
+    this.#prolonging = clock.after(PROLONG_EVERY_MS, () => this.#prolong(responder));
   }
 
   #load(): Responder | null {
@@ -501,6 +520,7 @@ export class ServiceVips implements GrantHolder {
 
   /** Removes the responder from the interfaces, because the cluster has no pool any more. */
   #detach(): void {
+    this.#prolonging?.cancel();
     this.#release();
     this.#responder?.disarm();
     void this.#record(noVips);

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import { queueSlice } from '../../../src/base/slices.ts';
+import { RESTART_MS } from '../../../src/cluster/spec/graceful-restart.ts';
 import { noServices } from '../../../src/cluster/state/services.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import { CheckedHolder } from '../../conformance/checked-holder.ts';
@@ -96,6 +97,19 @@ test('a VIP is held only under a grant, and a revocation is complete on return',
   it.run(100);
   assert.deepEqual(it.holder.held(), [B]);
   assert.deepEqual([...it.responder.ports], [[B, [{ protocol: 'tcp', port: 443 }]]]);
+});
+
+test('the responder expires only without its agent, and not before routers give up', async () => {
+  const it = new Fixture([A]);
+  const leftMs = (): number => it.responder.expiresAt - it.clock.now();
+  it.run(100);
+  for (let second = 0; second < 300; second++) {
+    it.clock.advance(1_000);
+    assert.ok(0.9 * leftMs() > RESTART_MS, 'also without a grant');
+  }
+  await it.holder.stop();
+  it.clock.advance(2 * RESTART_MS);
+  assert.ok(leftMs() < 0);
 });
 
 test('an address of the host or outside its subnets is refused and never fenced', () => {
