@@ -8,7 +8,8 @@
  * is sent only if the link is quiet.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import type { FormerOwners } from '../../cluster/state/former-owners.ts';
+import { noServices, type ServiceState } from '../../cluster/state/services.ts';
+import type { NodeId } from '../../raft/types.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import type { AnnounceLink, Link, Urgency } from '../../vip/ports.ts';
 import type { SharedRounds } from './shared-rounds.ts';
@@ -21,9 +22,13 @@ import { isRefused } from './vip-state.ts';
  * VIP without one, because waiting would lengthen a planned move.
  */
 const HANDED_OVER_MS: Millis = 10_000;
+/** A member that keeps a VIP for this long has claimed it. One that refuses it loses it sooner. */
+const CLAIMED_MS: Millis = 3_000;
 
 interface ClaimProbesDeps {
   readonly clock: Clock;
+  readonly selfId: NodeId;
+  readonly inherited?: readonly string[];
   readonly link: AnnounceLink;
   readonly linkOf: (entry: Entry) => Link | undefined;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
@@ -31,21 +36,38 @@ interface ClaimProbesDeps {
 
 export class ClaimProbes {
   readonly #deps: ClaimProbesDeps;
+  /** The allocated VIPs that another member, or this host's previous agent, has served. */
+  readonly served: Set<string>;
+  #services = noServices;
+  /** Since when the assignments have been unchanged and current. Infinite without a grant. */
+  #since = Number.POSITIVE_INFINITY;
 
   constructor(deps: ClaimProbesDeps) {
     this.#deps = deps;
+    this.served = new Set(deps.inherited);
+  }
+
+  follow(services: ServiceState, hasGrant: boolean): void {
+    const { clock, selfId } = this.#deps;
+    const before = this.#services.assignments;
+    if (clock.now() - this.#since >= CLAIMED_MS)
+      for (const [vip, it] of before) if (!it.revoked && it.owner !== selfId) this.served.add(vip);
+    for (const vip of this.served) if (!services.allocations.has(vip)) this.served.delete(vip);
+    const since = before === services.assignments ? this.#since : Number.POSITIVE_INFINITY;
+    this.#since = hasGrant ? Math.min(since, clock.now()) : Number.POSITIVE_INFINITY;
+    this.#services = services;
   }
 
   /**
    * Sends the probe if one is needed. Returns false if the claim must wait for the link's budget.
    */
-  beforeClaim(entry: Entry, formerOwners: FormerOwners | undefined): boolean {
+  beforeClaim(entry: Entry): boolean {
     if (isRefused(entry.state)) return this.send(entry, 'check');
     if (this.#deps.shared.claimOf(entry) !== undefined) return this.send(entry, 'claim');
     // An `adopted` VIP is one that this host takes over without a leader. adoption.ts has already
     // probed that VIP and got no answer, so no further probe is needed.
     if (entry.state?.basis === 'adopted') return true;
-    const [former] = formerOwners?.get(entry.address) ?? [];
+    const [former] = this.#services.formerOwners?.get(entry.address) ?? [];
     const sinceMs =
       this.#deps.clock.wallNow() - (former?.releasedWallMs ?? Number.NEGATIVE_INFINITY);
     if (Math.abs(sinceMs) > HANDED_OVER_MS) return this.send(entry, 'claim');

@@ -22,8 +22,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { queueLater } from '../../base/slices.ts';
 import { MANY_SERVICE_VIPS } from '../../base/thresholds.ts';
-import type { FormerOwners } from '../../cluster/state/former-owners.ts';
-import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
+import { type Allocation, DEFAULT_GRANT_MS, noServices } from '../../cluster/state/services.ts';
 import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
@@ -92,6 +91,8 @@ export interface GrantedVipsDeps {
    * VIPs, and this agent's responder is not attached yet. See takeover.ts.
    */
   readonly isTakingOver?: () => boolean;
+  /** The sole VIPs that the previous agent has left. */
+  readonly inherited?: readonly string[];
   /**
    * Whether this host's kube-proxy, or its replacement, can forward a VIP's traffic to the pods.
    */
@@ -155,8 +156,6 @@ export class GrantedVips {
   #readClaimsAt: Millis = 0;
   /** The names of the `keep` pools. {@link assign} copies them from the cluster state. */
   #keptPools: ReadonlySet<string> = new Set();
-  /** Which members held each VIP recently. {@link assign} copies this from the cluster state. */
-  #formerOwners: FormerOwners | undefined;
   readonly #shared: SharedRounds;
   readonly #probes: ClaimProbes;
   readonly #otherClaims: OtherClaims;
@@ -209,13 +208,14 @@ export class GrantedVips {
       onRoundEnd: () => this.#schedule(0),
     });
     const shared = this.#shared;
-    this.#probes = new ClaimProbes({ clock, link, shared, linkOf: (it) => this.#linkOf(it) });
+    this.#probes = new ClaimProbes({ ...deps, shared, linkOf: (it) => this.#linkOf(it) });
     this.#extra = new ExtraAnnouncements(clock, (address) => this.controller.defend(address));
     this.#otherClaims = new OtherClaims({
       ...deps,
       responder: { claims: () => this.#takeClaims() },
       shared,
       entries: this.#entries,
+      served: this.#probes.served,
       defend: (address) => this.controller.defend(address),
       block: (address, reason) => this.#block(address, reason),
       standBy: (entry) => this.#on(entry, 'other-cluster'),
@@ -240,7 +240,7 @@ export class GrantedVips {
     const keptPools = new Set(pools?.map(({ name }) => name));
     this.#keptPools = keptPools;
     this.#grantMs = state.services?.grantMs ?? DEFAULT_GRANT_MS;
-    this.#formerOwners = state.services?.formerOwners;
+    this.#probes.follow(state.services ?? noServices, hasGrant);
     const assigned = new Set(vips.map(({ address }) => address));
     const holderOf = soleHolders(state);
     this.#isSole = (vip) => holderOf(vip) === selfId;
@@ -538,8 +538,7 @@ export class GrantedVips {
     }
     this.#apply();
     const probed = this.#entries.in('probing', 'rechecking');
-    for (const entry of probed)
-      entry.isProbed = this.#probes.beforeClaim(entry, this.#formerOwners);
+    for (const entry of probed) entry.isProbed = this.#probes.beforeClaim(entry);
     const isThrottled = this.#queue.size === 0 && probed[0]?.isProbed === false;
     return isThrottled ? BUDGET_RETRY_MS : PROBE_MS;
   }

@@ -402,7 +402,8 @@ export class ServiceVips implements GrantHolder {
     const contained = guardedClock(clock, contain);
     const announcer = this.#deps.routing?.announcer('grant');
     const places = this.#findPlaces();
-    const deps = { ...this.#deps, clock: contained, membersOn: this.#membersOn };
+    const { inherited } = this.#takeover;
+    const deps = { ...this.#deps, clock: contained, membersOn: this.#membersOn, inherited };
     const holds = (address: string): boolean => granted.controller.holds(address);
     const link = withOwnerPings({
       ...deps,

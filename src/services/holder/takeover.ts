@@ -96,6 +96,8 @@ export function needsEbpf(error: unknown): string {
  *   stops too, the next one can therefore take over in the same way.
  */
 export class Takeover {
+  /** The sole VIPs that the previous agent has left. Set by {@link start}, and never cleared. */
+  inherited: readonly string[] = [];
   readonly #deps: TakeoverDeps;
   /** Replaced at each change of the phase. */
   #state: TakeoverState = done;
@@ -111,7 +113,8 @@ export class Takeover {
   start(): void {
     const { responders } = this.#deps;
     this.#try(() => {
-      this.#state = { phase: 'waiting', left: responders?.soleRecord?.left() ?? [] };
+      this.inherited = responders?.soleRecord?.left() ?? [];
+      this.#state = { phase: 'waiting', left: this.inherited };
       if (responders?.marker?.isLeftSpreading() === true) this.#waitForMoves();
       else this.#replace();
     });

@@ -33,6 +33,7 @@ class Fixture {
   responder: FakeResponder | null = null;
   recorded: readonly string[] = [];
   isAnsweredElsewhere = false;
+  onSend: () => void = () => undefined;
   holder = this.start();
 
   start(): CheckedHolder {
@@ -45,7 +46,10 @@ class Fixture {
         log: silentLogger,
         table,
         link: {
-          send: () => ({ ok: true }),
+          send: () => {
+            this.onSend();
+            return { ok: true };
+          },
           probe: async (_name, { addresses }) =>
             new Map(addresses.map((it) => [it, this.isAnsweredElsewhere ? [OTHER_MAC] : []])),
         },
@@ -218,4 +222,16 @@ test('an agent that stops in any phase of its takeover leaves the VIP to the nex
   }
   assert.ok(stops > 5);
   assert.deepEqual([it.responder === previous, it.answered()], [false, [SOLE]]);
+});
+
+test('a device that has its address does not keep the next agent from claiming it', async () => {
+  const it = await holding();
+  await it.holder.stop();
+  it.isAnsweredElsewhere = true;
+  it.start();
+  await it.run(1_000, false);
+  it.onSend = () => it.responder?.hear({ address: SOLE, mac: '02:00:00:00:00:99' }, it.clock.now());
+  await it.run(1_000, true);
+  assert.deepEqual([it.holder.stateOf(SOLE), it.holder.refusals()], ['held', []]);
+  assert.ok(it.holder.alarms().some(({ code }) => code === 'service-vip-conflict'));
 });

@@ -1,0 +1,52 @@
+/** A device that has a Service VIP prevents the VIP's first claim, but not its failover. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { linesOf } from '../cluster/alarm-lines.ts';
+import { Segment, SegmentHost } from './segment.ts';
+
+const vip = '10.0.1.1';
+
+function begin() {
+  const segment = new Segment();
+  const cluster = segment.addCluster(3, { vips: [vip] });
+  const [first, second] = cluster.hosts;
+  assert.ok(first && second);
+  const device = Object.assign(new SegmentHost(9), { address: vip });
+  return { segment, cluster, first, second, device, plugIn: () => segment.hosts.push(device) };
+}
+
+for (const how of ['stops', 'dies']) {
+  test(`a served VIP moves despite a device when its holder ${how}, with an alarm`, async () => {
+    const { segment, cluster, first, second, device, plugIn } = begin();
+    await segment.run(5_000);
+    plugIn();
+    if (how === 'stops') await cluster.stop(first);
+    else cluster.failOver(Object.assign(first, { isPlugged: false, hasGrant: false }));
+    await segment.run(1_000);
+    assert.deepEqual(segment.holders(vip), [second]);
+    assert.match(linesOf(second.agent?.alarms() ?? []).join(), new RegExp(`by ${device.mac}`));
+  });
+}
+
+test('a VIP that its first owner has refused is refused by the next one too', async () => {
+  const { segment, cluster, first, second, plugIn } = begin();
+  plugIn();
+  await segment.run(500);
+  assert.deepEqual(first.agent?.refusals(), [vip]);
+  cluster.move(vip, second);
+  await segment.run(10_000);
+  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
+});
+
+test('assignments from before a long stop do not count as served', async () => {
+  const { segment, cluster, first, second, plugIn } = begin();
+  plugIn();
+  cluster.kill(first);
+  for (const host of cluster.hosts) host.hasGrant = false;
+  await segment.run(30_000);
+  for (const host of cluster.hosts) host.hasGrant = true;
+  await segment.run(1_000);
+  cluster.failOver(first);
+  await segment.run(5_000);
+  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
+});
