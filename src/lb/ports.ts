@@ -276,6 +276,8 @@ export interface Contact {
   readonly isCutOff: boolean;
   /** The addresses of the members that it hears. A follower hears only the leader. */
   readonly heard: readonly string[];
+  /** The port at which their kernels are probed. */
+  readonly agentPort: number;
 }
 
 /** Unreachable hosts, by address. */

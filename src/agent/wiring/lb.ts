@@ -98,7 +98,7 @@ export function wireUnreachableMembers(c: Components): UnreachableMembers {
     isCutOff: () => hasFrontends() && isCutOff(c.node),
     answers: (address, withinMs) => kernelAnswers(clock, { address, port }, withinMs),
     onChange: (absent) => c.lb.setAbsent(absent),
-    onContact: (contact) => c.lb.setContact(contact),
+    onContact: (contact) => c.lb.setContact({ ...contact, agentPort: port }),
   });
 }
 

@@ -26,9 +26,10 @@ export interface UnreachableMembersDeps {
   /** Whether a host's kernel responds. */
   readonly answers: (address: string, withinMs: Millis) => Promise<boolean>;
   readonly onChange: (absent: AbsentHosts) => void;
-  readonly onContact: (contact: Contact) => void;
+  readonly onContact: (contact: Heartbeats) => void;
 }
 
+type Heartbeats = Pick<Contact, 'isCutOff' | 'heard'>;
 type View = Pick<ClusterView, 'role' | 'quorum' | 'leader'>;
 
 interface Watch {
@@ -62,7 +63,7 @@ export class UnreachableMembers {
   #checkedAt: Millis = Number.NEGATIVE_INFINITY;
   #leaderSince: Millis | null = null;
   #cutOffSince: Millis | null = null;
-  #contact: Contact = { isCutOff: false, heard: [] };
+  #contact: Heartbeats = { isCutOff: false, heard: [] };
   #view: View | null = null;
   #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
   /** The unreachable members, by address. */

@@ -6,11 +6,12 @@
  * - No other backend is reachable either. That happens when a firewall reloads: it drops all new
  *   connections for a while, but established ones work throughout. This includes the keep-alive
  *   connections of probes, so only a new connection counts as proof that a backend is reachable.
- * - Raft's heartbeats, which use an established connection too, still reach the backend's host.
- *   That happens when only that host's firewall reloads.
+ * - The backend's host is a member that answers heartbeats, which use an established connection
+ *   too, but no new connection to its agent. That happens when only that host's firewall reloads.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import { Silence } from '../../base/silence.ts';
+import type { TcpTarget } from '../../base/tcp-probe.ts';
 import type { Contact } from '../ports.ts';
 import type { ProbeResult } from './health.ts';
 import type { ConnectionReuse } from './probe.ts';
@@ -20,20 +21,28 @@ import type { ConnectionReuse } from './probe.ts';
  * for this long after the first backend has returned.
  */
 const RECOVERY_MS: Millis = 5_000;
-/**
- * How long heartbeats hold back the reset. A firewall that blocks the backend's port for longer is
- * not just reloading, and may block the established connections too.
- */
+/** A firewall that blocks all new connections for longer than this is not just reloading. */
 const RELOAD_MS: Millis = 30_000;
+/**
+ * The timeout of a connection to a member's agent. It is too short for a second SYN, so an answer
+ * shows that the firewall was already open when the backend's next probe began.
+ */
+const AGENT_TIMEOUT_MS: Millis = 500;
 const MAX_COMPARED = 3;
 
+export interface ResetVetoDeps {
+  readonly clock: Clock;
+  readonly contact?: () => Contact | undefined;
+  /** Whether a host's kernel responds to a new connection. */
+  readonly answers?: (target: TcpTarget, withinMs: Millis) => Promise<boolean>;
+}
+
 export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly address: string }> {
-  readonly #clock: Clock;
+  readonly #deps: ResetVetoDeps;
   readonly #probeNow: (backend: Backend) => void;
-  readonly #contact: () => Contact | undefined;
   readonly #silences = new WeakMap<Backend, Silence>();
-  /** The silent backends that have also left a probe on an established connection unanswered. */
-  readonly #stalled = new WeakSet<Backend>();
+  /** The silences during which the agent on the backend's host has answered a new connection. */
+  readonly #ofBackendOnly = new WeakSet<Silence>();
   readonly #unreachableSince = new WeakMap<Backend, Millis>();
   /** When the latest new connection that got a response began. */
   #reachedAt: Millis = Number.NEGATIVE_INFINITY;
@@ -41,13 +50,8 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly add
   #recoveredAt: Millis = Number.NEGATIVE_INFINITY;
 
   /** @param probeNow probes a backend over a new connection */
-  constructor(
-    clock: Clock,
-    probeNow: (backend: Backend) => void,
-    contact: () => Contact | undefined,
-  ) {
-    this.#contact = contact;
-    this.#clock = clock;
+  constructor(deps: ResetVetoDeps, probeNow: (backend: Backend) => void) {
+    this.#deps = deps;
     this.#probeNow = probeNow;
   }
 
@@ -58,7 +62,7 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly add
     way: ConnectionReuse,
     all: Iterable<Backend>,
   ): void {
-    const now = this.#clock.now();
+    const now = this.#deps.clock.now();
     this.#timeSilence(backend, result, way);
     if (result.acceptsTcp || result.refused === true) {
       this.#unreachableSince.delete(backend);
@@ -77,14 +81,17 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly add
   covers(backend: Backend): boolean {
     const since = this.#unreachableSince.get(backend);
     if (since === undefined) return false;
-    return this.#reachedAt < since || this.#clock.now() < this.#recoveredAt;
+    return this.#reachedAt < since || this.#deps.clock.now() < this.#recoveredAt;
   }
 
   isGraceOver(backend: Backend): boolean {
     const silence = this.#silences.get(backend);
-    const mayReload =
-      this.#contact()?.heard.includes(backend.address) && !this.#stalled.has(backend);
-    return silence?.isGone() === true && (!mayReload || silence.hasLasted(RELOAD_MS));
+    return silence?.isGone() === true && !this.#mayBeReload(backend, silence);
+  }
+
+  #mayBeReload({ address }: Backend, silence: Silence): boolean {
+    if (this.#ofBackendOnly.has(silence) || silence.hasLasted(RELOAD_MS)) return false;
+    return this.#deps.contact?.()?.heard.includes(address) === true;
   }
 
   #timeSilence(backend: Backend, result: ProbeResult, way: ConnectionReuse): void {
@@ -93,12 +100,16 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly add
     const isUnanswered = way === 'any connection' && result.late !== undefined;
     if ((result.acceptsTcp && !isUnanswered) || result.refused === true) {
       this.#silences.delete(backend);
-      this.#stalled.delete(backend);
       return;
     }
-    if (isUnanswered) this.#stalled.add(backend);
+    const contact = this.#deps.contact?.();
     const silence = this.#silences.get(backend) ?? new Silence();
-    silence.miss(backend.probedAt, this.#contact()?.isCutOff === true);
+    silence.miss(backend.probedAt, contact?.isCutOff === true);
     this.#silences.set(backend, silence);
+    if (contact === undefined || !this.#mayBeReload(backend, silence)) return;
+    const agent = { address: backend.address, port: contact.agentPort };
+    void this.#deps.answers?.(agent, AGENT_TIMEOUT_MS).then((isOpen) => {
+      if (isOpen) this.#ofBackendOnly.add(silence);
+    });
   }
 }

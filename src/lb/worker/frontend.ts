@@ -11,7 +11,7 @@
  */
 
 import { defined } from '../../base/assert.ts';
-import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import type { Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -39,8 +39,8 @@ import { needsOwnPorts, withLastResort } from '../health/last-resort.ts';
 import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
-import { ResetVeto } from '../health/reset-veto.ts';
-import type { Contact, DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
+import { ResetVeto, type ResetVetoDeps } from '../health/reset-veto.ts';
+import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
 import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
@@ -49,8 +49,7 @@ import { Listener } from './listener.ts';
 import type { Assignment, BackendVerdict, FrontendReport, FrontendVerdicts } from './protocol.ts';
 import type { FrontendProxy, ProxyEvents } from './proxy.ts';
 
-export interface FrontendDeps {
-  readonly clock: Clock;
+export interface FrontendDeps extends ResetVetoDeps {
   readonly random: Prng;
   readonly log: Logger;
   readonly listeners: ListenerSockets;
@@ -61,7 +60,6 @@ export interface FrontendDeps {
    * that arrive together, instead of once for each.
    */
   readonly isLarge?: () => boolean;
-  readonly contact?: () => Contact | undefined;
   readonly isOwnAddress?: (address: string) => boolean;
   /** A state, a reason or the port changed. */
   readonly onChange: () => void;
@@ -128,11 +126,7 @@ export class Frontend {
       },
     });
     this.#gracePeriods = new GracePeriods(deps.clock, () => this.#judge());
-    this.#resetVeto = new ResetVeto(
-      deps.clock,
-      (backend) => this.#probeNow(backend),
-      () => deps.contact?.(),
-    );
+    this.#resetVeto = new ResetVeto(deps, (backend) => this.#probeNow(backend));
     this.#log = deps.log.child({ frontend: desired.name });
     this.#proxy = deps.createProxy({
       failed: (name, failure) => this.#failed(name, failure),

@@ -6,6 +6,7 @@
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
+import { kernelAnswers } from '../../base/tcp-probe.ts';
 import { hasManyBackends } from '../../base/thresholds.ts';
 import { isOwnAddress } from '../health/own-address.ts';
 import { createProber } from '../health/probe.ts';
@@ -42,7 +43,6 @@ const REPORT_BACKENDS_MAX = 256;
 const NEXT_REPORT_MS: Millis = 10;
 
 export class Frontends {
-  /** Whether this host has lost contact with the other members. */
   contact: Contact | undefined;
   readonly #deps: FrontendsDeps;
   readonly #frontends = new Map<string, Frontend>();
@@ -169,6 +169,7 @@ export class Frontends {
       log,
       isLarge: () => this.#isLarge,
       contact: () => this.contact,
+      answers: (target, withinMs) => kernelAnswers(clock, target, withinMs),
       isOwnAddress,
       listeners: listenersOf(frontend),
       createProxy: (events) => createProxy(frontend, events),

@@ -127,11 +127,13 @@ export function parseToWorker(message: unknown): ToWorker | { readonly invalid: 
     case 'release':
       if (typeof message.address !== 'string') return { invalid: 'release: address' };
       return { kind: 'release', address: message.address };
-    case 'contact':
-      if (typeof message.isCutOff !== 'boolean') return { invalid: 'contact: isCutOff' };
-      if (!isArrayOf(message.heard, (it) => typeof it === 'string'))
-        return { invalid: 'contact: heard' };
-      return { kind: 'contact', isCutOff: message.isCutOff, heard: message.heard };
+    case 'contact': {
+      const { isCutOff, heard, agentPort } = message;
+      if (typeof isCutOff !== 'boolean') return { invalid: 'contact: isCutOff' };
+      if (!isArrayOf(heard, (it) => typeof it === 'string')) return { invalid: 'contact: heard' };
+      if (typeof agentPort !== 'number') return { invalid: 'contact: agentPort' };
+      return { kind: 'contact', isCutOff, heard, agentPort };
+    }
     case 'end-idle':
       return isEndIdle(message) ? message : { invalid: 'end-idle: requestId, whose, limit' };
     case 'drain':

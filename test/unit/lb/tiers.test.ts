@@ -36,6 +36,8 @@ class Fixture {
   fewestServing = 3;
   isCutOff = false;
   heard: readonly string[] = [];
+  /** Whether the agents on the backends' hosts answer a new connection. */
+  agentsAnswer = false;
   /** The address of this host. That of backend `a` is {@link FIRST}. */
   ownAddress = '';
   #modes: readonly Mode[] = [];
@@ -57,7 +59,8 @@ class Fixture {
         async ({ port }, _, way) =>
           this.#probe(port, way === 'any connection'),
       onChange: () => queueMicrotask(() => this.#record()),
-      contact: () => ({ isCutOff: this.isCutOff, heard: this.heard }),
+      contact: () => ({ isCutOff: this.isCutOff, heard: this.heard, agentPort: 7443 }),
+      answers: async () => this.agentsAnswer,
       isOwnAddress: (address) => address === this.ownAddress,
       onCount: nothing,
       onFailure: nothing,
@@ -254,13 +257,29 @@ test('a backend whose heartbeats have ended is reset at the next probe', async (
   assert.deepEqual([...fixture.reset], ['a']);
 });
 
-test('heartbeats hold back no reset if an established connection is blocked too', async () => {
+test("heartbeats do not delay the reset if only the backend's port is blocked", async () => {
   const fixture = new Fixture();
   fixture.heard = [FIRST];
-  await fixture.run(3_000);
-  await fixture.run(1_000, 'hung');
+  fixture.agentsAnswer = true;
   await fixture.run(4_000, 'silent');
   assert.deepEqual([...fixture.reset], ['a']);
+
+  // That answer says nothing about a later silence.
+  await fixture.run(5_000);
+  fixture.reset.clear();
+  fixture.agentsAnswer = false;
+  await fixture.run(10_000, 'silent');
+  assert.deepEqual([...fixture.reset], []);
+});
+
+test('a firewall that opens between a failed probe and the next causes no reset', async () => {
+  const fixture = new Fixture();
+  fixture.heard = [FIRST];
+  await fixture.run(10_000, 'silent');
+  fixture.agentsAnswer = true;
+  await fixture.run(1_000, 'silent');
+  await fixture.run(5_000);
+  assert.deepEqual([...fixture.reset], []);
 });
 
 test('a silence of 2.5 s resets nothing, whenever it begins', async () => {
