@@ -324,6 +324,8 @@ export interface RelayPlan {
   readonly leads: boolean;
   /** Whether this host's own server comes before all others. */
   readonly ownFirst: boolean;
+  /** IP forwarding is off, so NAT cannot send a client on another link to another member. */
+  readonly cannotForward?: boolean;
   readonly members: readonly RelayMember[];
   /** The MACs of all potential holders on the VIP's link, with or without a backend. */
   readonly macs: readonly string[];

@@ -14,7 +14,7 @@ import type {
 } from '../ports.ts';
 import type { FrontendReport } from '../worker/protocol.ts';
 
-export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst'> {
+export interface RelayView extends Pick<RelayPlan, 'leads' | 'ownFirst' | 'cannotForward'> {
   /** The eligible backends, as on every data path. */
   readonly plan: ForwardPlan;
   readonly report: FrontendReport | undefined;
@@ -138,6 +138,7 @@ export function relayPlanOf(frontend: DesiredFrontend, view: RelayView): Forward
     };
     return member;
   });
-  const { leads, ownFirst, plan } = view;
-  return { ...plan, relay: { leads, ownFirst, link: relay.link, macs: relay.macs, members } };
+  const { leads, ownFirst, cannotForward = false, plan } = view;
+  const { link, macs } = relay;
+  return { ...plan, relay: { leads, ownFirst, cannotForward, link, macs, members } };
 }

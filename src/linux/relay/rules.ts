@@ -13,7 +13,8 @@
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. If
  *   this host holds the VIP and uses another data path for a frontend (the `standby` sets), the
  *   chain leaves those clients to that path. On the holder, the chain also gets a client on another
- *   member if only that member's own backend is left.
+ *   member if only that member's own backend is left. Without IP forwarding, only this host's
+ *   backend can serve a client on another link, so `arriving` skips the chain (`unforwarded`).
  * - `retried` gives those local clients another backend when one refuses (retry-rules.ts). For
  *   clients on other hosts, the program does that by trying the next member.
  * - `unknown` resets packets that a member has forwarded here and that were not translated. They
@@ -102,7 +103,7 @@ export const relayTable: ForwardTable = {
       sets.set(set, (sets.get(set) ?? new Set()).add(element));
     };
     for (const plan of hosted) {
-      const { link, leads, own, macs } = plan.relay;
+      const { link, leads, own, macs, cannotForward } = plan.relay;
       put('links', nftInterface(link));
       for (const mac of macs) put('members', mac);
       if (plan.ownMac != null) put('own_macs', plan.ownMac);
@@ -112,6 +113,7 @@ export const relayTable: ForwardTable = {
       if (plan.attachedTo != null) put(`attached${family}`, end);
       if (plan.attachedTo === 'bridge') put('bridges', nftInterface(link));
       if (!leads) put(`standby${family}`, end);
+      if (leads && cannotForward) put(`unforwarded${family}`, end);
       if (own === null) continue;
       const chain = `own_${chainOf(plan)}`;
       const counter = counterOf(plan, own);
@@ -178,6 +180,8 @@ ${CHOOSING}  }
   chain arriving {
     type nat hook prerouting priority ${PRIORITY}; policy accept;
     iifname @links goto take
+    ip daddr . meta l4proto . th dport @unforwarded4 goto ends
+    ip6 daddr . meta l4proto . th dport @unforwarded6 goto ends
     jump choose
   }
   chain leaving {
@@ -208,7 +212,7 @@ export function refusesClients(plan: HostedPlan): boolean {
 function declarations(): string {
   const byFamily = ([4, 6] as const).flatMap((family) => [
     declareSet(`relayed${family}`, [ADDRESS_TYPE[family]]),
-    ...['taken', 'standby', 'attached'].map((name) =>
+    ...['taken', 'standby', 'attached', 'unforwarded'].map((name) =>
       declareSet(name + family, endpointKey(family)),
     ),
   ]);

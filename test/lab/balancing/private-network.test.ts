@@ -124,6 +124,22 @@ scenario('relayed connections survive a move and a restart of the holder', async
   }
 });
 
+scenario('a client on another interface gets no backend that it cannot reach', async (scene) => {
+  const { vip } = scene.lab;
+  const host = await untilBalancing(scene, 'proxy');
+  const servers = async (): Promise<string> => {
+    const urls = Array<string>(6).fill(`line://${vip}:${apiServerPort}/whoami`);
+    const answers = await fetchFrom(privateHost, urls);
+    const names = answers.map(({ error, body }) => error ?? /n\d/.exec(body)?.[0]);
+    return [...new Set(names)].sort().join();
+  };
+  assert.equal(await servers(), 'n1');
+  assert.match(await shell(privateHost, 'nstat -asz TcpExtTCPSynRetrans'), /Retrans +0 /);
+  await host.setForwarding(1);
+  await until(async () => (await servers()) === 'n1,n2,n3', { what: 'answers from every host' });
+  await host.setForwarding(0);
+});
+
 scenario('the agent follows when forwarding is turned on and off', async (scene) => {
   const { lab } = scene;
   const host = await untilBalancing(scene, 'proxy');
