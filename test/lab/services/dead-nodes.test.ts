@@ -322,3 +322,36 @@ test('a stopped agent behind a filtered kubelet port triggers nothing, also with
     [null, null],
   );
 });
+
+test("with marks, a hidden node's pod is reset only once its Service has another", async () => {
+  await roles();
+  await connect('--avoid-dead-nodes', '--mark-dead-pods');
+  const [, hidden, other] = await roles();
+  await expose('last', [hidden]);
+  const client = clientIn(other);
+  await client.echo();
+  const direct = podAddresses(hidden).map(
+    (address): Target => ({ address, port: PORT, protocol: 'tcp' }),
+  );
+  const wanted = [...targets('last', 'clusterIps', ['tcp']), ...direct];
+  const open = async (): Promise<void> => {
+    for (const it of wanted) await client.keep(it, hidden.name);
+  };
+  await open();
+
+  await feignDeath(hidden);
+  const resetHosts = new RegExp(`set hosts_ip \\{[^}]*${hidden.address}`);
+  await until(async () => resetHosts.test(await ourTables(other)), { what: 'the reset rules' });
+  assert.deepEqual(
+    (await client.echo()).map(({ ended }) => ended),
+    wanted.map(() => null),
+  );
+  await open();
+
+  await setPods('last', [hidden, other]);
+  await until(async () => (await client.idle()).every(({ ended }) => ended === 'ECONNRESET'), {
+    everyMs: 200,
+    what: 'the resets',
+  });
+  await remove('last');
+});
