@@ -37,7 +37,7 @@ export const advice = `
 An agent runs the former version, which stays until it has ended. Restart one host at a time, the
 followers first and the holder of the address last (\`holdfast status\` names it):
 
-  systemctl daemon-reload && holdfast member can-stop --reserve && systemctl restart holdfast
+  systemctl daemon-reload && holdfast restart
 
 On worker hosts: systemctl daemon-reload && systemctl restart holdfast-local`;
 

@@ -74,19 +74,33 @@ export function dataDirSuffix(paths: Paths): string {
 
 /** The timeout for the agent's status. It is long enough to tell a busy agent from a hung one. */
 const STATUS_WITHIN_MS = 3_000;
+const BUSY_STATUS_WITHIN_MS = 30_000;
 
 /** Runs `ask` with a connection to the local agent, and always closes it. */
 export async function withAgent<T>(
   context: Context,
   options: CommonOptions,
   ask: (agent: Operations) => Promise<T>,
+  statusWithinMs: Millis = STATUS_WITHIN_MS,
 ): Promise<T> {
-  const agent = await context.connect(pathsOf(options), context.clock, STATUS_WITHIN_MS);
+  const agent = await context.connect(pathsOf(options), context.clock, statusWithinMs);
   try {
     return await ask(agent);
   } finally {
     agent.close();
   }
+}
+
+/**
+ * For the commands that a package or a playbook runs. A host can be very busy during an upgrade,
+ * and no operator is there to try again, so these wait longer for the agent's status.
+ */
+export function withBusyAgent<T>(
+  context: Context,
+  options: CommonOptions,
+  ask: (agent: Operations) => Promise<T>,
+): Promise<T> {
+  return withAgent(context, options, ask, BUSY_STATUS_WITHIN_MS);
 }
 
 export function printJson(terminal: Terminal, value: unknown): void {

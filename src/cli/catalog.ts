@@ -24,6 +24,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   bgp: async () => (await import('./commands/bgp.ts')).registerBgp,
   member: async () => (await import('./commands/member.ts')).registerMember,
   maintain: async () => (await import('./commands/maintain.ts')).registerMaintain,
+  restart: async () => (await import('./commands/restart.ts')).registerRestart,
   rebalance: async () => (await import('./commands/rebalance.ts')).registerRebalance,
   migrate: async () => (await import('./commands/migrate.ts')).registerMigrate,
   transfer: async () => (await import('./commands/transfer.ts')).registerTransfer,

@@ -110,6 +110,7 @@ const helpOf: Readonly<Record<string, Help>> = {
     task: members,
     examples: ['holdfast maintain node2 -- apt upgrade', 'holdfast maintain node2 --end'],
   },
+  restart: { task: members, examples: ['holdfast restart', 'holdfast restart --timeout 10m'] },
   rebalance: { task: members, examples: ['holdfast rebalance --dry-run', 'holdfast rebalance'] },
   transfer: { task: members, examples: ['holdfast transfer', 'holdfast transfer node2'] },
   cert: { task: members, examples: ['holdfast cert list', 'holdfast cert renew'] },

@@ -3,10 +3,11 @@
  * member has at a time (cluster/grants/stop-turns.ts).
  */
 import { type Millis, sleep } from '../base/clock.ts';
-import { OperatingError } from '../base/errors.ts';
+import { describeError, OperatingError } from '../base/errors.ts';
 import type { Context } from '../cli-common/context.ts';
 import type { Operations, Verdict } from '../cluster/operations.ts';
 import { votes } from '../cluster/state/roles.ts';
+import type { StatusDocument } from '../cluster/status/document.ts';
 
 const POLL_MS: Millis = 250;
 /**
@@ -68,4 +69,51 @@ export async function reserveStop(
     const turn = await agent.requestStopTurn({ name });
     return turn.ok ? { ok: true, reason: `${spared.reason}, and it has the turn to stop` } : turn;
   });
+}
+
+export interface StopPreparation extends Verdict {
+  /** The member that has taken the leadership over from this one. */
+  readonly successor?: string;
+}
+
+/**
+ * Prepares the restart of this host's agent. The result is `ok` once this member has the turn to
+ * stop and is not the leader.
+ */
+export async function prepareStop(
+  context: Context,
+  agent: Operations,
+  timeoutMs: Millis,
+): Promise<StopPreparation> {
+  const { clock } = context;
+  const deadline = clock.now() + timeoutMs;
+  let lastRefusal = 'it is still the leader';
+  let moved: Pick<StopPreparation, 'successor'> = {};
+  for (;;) {
+    const leftMs = Math.max(0, deadline - clock.now());
+    const turn = await reserveStop(context, agent, { name: null, timeoutMs: leftMs });
+    const status = await agent.status({ linearizable: false, brief: true });
+    const { role } = status.self;
+    // Like a pod, a member without a vote stops anyway once it has waited.
+    if (!turn.ok) return role === 'speaker' || role === 'learner' ? agent.canStop(null) : turn;
+    if (role !== 'leader') return { ...turn, ...moved };
+    if (clock.now() >= deadline) return { ok: false, reason: lastRefusal };
+    // The next round asks the successor to confirm the turn.
+    try {
+      moved = { successor: await transferLeadership(agent, status) };
+    } catch (error) {
+      lastRefusal = describeError(error);
+      await sleep(clock, POLL_MS);
+    }
+  }
+}
+
+/** Prefers a voter that has been upgraded, so that the VIP need not move again. */
+async function transferLeadership(
+  agent: Operations,
+  { self, members }: StatusDocument,
+): Promise<string> {
+  const upgraded = members.find((it) => it.role === 'voter' && it.version !== self.version);
+  const moved = upgraded && (await agent.transfer(upgraded.name).catch(() => undefined));
+  return (moved ?? (await agent.transfer(null))).leader;
 }

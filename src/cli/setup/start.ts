@@ -36,7 +36,32 @@ export function withNow(command: Command): Command {
 
 async function systemctl(...args: readonly string[]): Promise<string> {
   const { runTool } = await import('../../linux/process/tool.ts');
-  return runTool('systemctl', args);
+  return runTool('systemctl', args, { timeoutMs: START_MS });
+}
+
+/** Restarts the agent's unit, and resolves when the new agent has started. */
+export async function restartUnit(): Promise<void> {
+  await systemctl('restart', unit).catch((cause: unknown) => {
+    throw new OperatingError({
+      code: 'not-started',
+      message: `the agent failed to start: ${describeError(cause)}`,
+      hint: 'see `journalctl -u holdfast`',
+    });
+  });
+}
+
+/** Throws unless systemd runs this node's agent, so that {@link restartUnit} would restart it. */
+export async function requireActiveUnit(options: OutputOptions): Promise<void> {
+  if (options.dataDir !== undefined)
+    throw new UsageError('an agent with --data-dir cannot be restarted: the unit does not run it');
+  const state = await systemctl('show', '--property=ActiveState', unit).catch(describeError);
+  if (state.trim() === 'ActiveState=active') return;
+  throw new OperatingError({
+    code: 'no-unit',
+    message: `the systemd unit ${unit} does not run (${state.trim()}); nothing was changed`,
+    hint: 'start it with `systemctl start holdfast`',
+    podHint: 'delete the pod to restart it',
+  });
 }
 
 /** Refuses a `--now` that cannot work, before anything is written. */

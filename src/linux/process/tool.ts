@@ -14,6 +14,7 @@ export interface ToolOptions {
   readonly maxBytes?: number;
   /** Which end of oversized output to keep (default: first). */
   readonly keep?: 'first' | 'last';
+  readonly timeoutMs?: number;
 }
 
 /**
@@ -29,10 +30,10 @@ const CUT = '[output truncated]';
 export async function runTool(
   program: string,
   args: readonly string[],
-  { input = '', maxBytes = MAX_BYTES, keep = 'first' }: ToolOptions = {},
+  { input = '', maxBytes = MAX_BYTES, keep = 'first', timeoutMs = TIMEOUT_MS }: ToolOptions = {},
 ): Promise<string> {
   const env = { ...process.env, LC_ALL: 'C' };
-  const child = spawn(program, [...args], { env, timeout: TIMEOUT_MS, killSignal: 'SIGKILL' });
+  const child = spawn(program, [...args], { env, timeout: timeoutMs, killSignal: 'SIGKILL' });
   const ended = new Promise<{ readonly code: number | null; readonly error?: Error }>((resolve) => {
     child.on('error', (error) => resolve({ code: null, error }));
     child.on('close', (code) => resolve({ code }));
@@ -46,7 +47,7 @@ export async function runTool(
   const { code, error } = await ended;
   const isCutShort = kept.isCut && keep === 'first';
   if (code === 0 || isCutShort) return kept.text;
-  throw whyNot(program, error, child, (await complaint).text);
+  throw whyNot(program, error, child, (await complaint).text, timeoutMs);
 }
 
 /** Reads up to the limit, and closes the stream early if only its start is kept. */
@@ -78,6 +79,7 @@ function whyNot(
   cause: Error | undefined,
   { killed, signalCode }: ChildProcess,
   complaint: string,
+  timeoutMs: number,
 ): OperatingError {
   const because = (code: ToolFailure, message: string): OperatingError =>
     new OperatingError({ code, message, cause });
@@ -85,7 +87,7 @@ function whyNot(
     return because('missing', `the program ${program} is not installed`);
   }
   if (killed) {
-    const seconds = TIMEOUT_MS / 1_000;
+    const seconds = timeoutMs / 1_000;
     return because('slow', `${program} is slow: it has not answered for ${seconds} s`);
   }
   if (signalCode !== null) return because('crashed', `${program} was ended by ${signalCode}`);

@@ -1,0 +1,67 @@
+/** `holdfast restart`: restarts this host's agent in its turn, after handing the VIP over. */
+import type { Command } from 'commander';
+import { describeError, OperatingError } from '../../base/errors.ts';
+import {
+  type Context,
+  type OutputOptions,
+  pathsOf,
+  print,
+  type Register,
+  withBusyAgent,
+  withOutput,
+} from '../../cli-common/context.ts';
+import { durationValue } from '../../cli-common/values.ts';
+import { requireActiveUnit, restartUnit } from '../setup/start.ts';
+import { prepareStop, type StopPreparation } from '../stop-turn.ts';
+
+export interface RestartOptions extends OutputOptions {
+  readonly timeout: string;
+  readonly yes?: boolean;
+}
+
+export function withRestartFlags(command: Command): Command {
+  // The default leaves time for all other members to restart first.
+  return command
+    .option('--timeout <duration>', 'how long to wait for the turn to stop', '2m')
+    .option('--yes', 'after that time, restart even if clients are interrupted');
+}
+
+export const registerRestart: Register = (program, context, done) => {
+  withRestartFlags(
+    withOutput(program.command('restart').description('restart the agent in its turn')),
+  ).action(
+    done(async (options: RestartOptions) => {
+      const { readAgentConfigIfThere } = await import('../../config/agent-file.ts');
+      // With a mistake in this file, the restart would leave the host without an agent.
+      await readAgentConfigIfThere(pathsOf(options).config);
+      const turn = await awaitTurn(context, options);
+      if (turn.ok) await restartUnit();
+      else if (options.output !== 'json') throw notSpared(turn.reason);
+      print(context, options, turn, 'the agent has restarted\n');
+      return turn.ok ? 0 : 1;
+    }),
+  );
+};
+
+/** Waits until the agent may be restarted. With `--yes`, the result is always `ok`. */
+export async function awaitTurn(
+  context: Context,
+  options: RestartOptions,
+): Promise<StopPreparation> {
+  const timeoutMs = durationValue('--timeout', options.timeout);
+  await requireActiveUnit(options);
+  const turn = await withBusyAgent(context, options, (agent) =>
+    prepareStop(context, agent, timeoutMs),
+  ).catch((error: unknown) => ({ ok: false, reason: describeError(error) }));
+  if (turn.ok || options.yes !== true) return turn;
+  context.terminal.err(`warning: restarting although ${turn.reason}\n`);
+  return { ...turn, ok: true };
+}
+
+export function notSpared(reason: string): OperatingError {
+  return new OperatingError({
+    code: 'needs-confirmation',
+    message: `the agent was not restarted: ${reason}`,
+    hint: 'repeat it once that is resolved, or with --yes if clients may be interrupted',
+  });
+}
