@@ -207,6 +207,10 @@ service-not-forwarded: >-
   [The Service has an address, but does not answer](../guides/troubleshooting.md#the-service-has-an-address-but-does-not-answer).
 service-at-risk: >-
   Only if `holdfast service check` passes and your own clients work.
+agent-outdated: >-
+  Yes. The old agent keeps serving, but lacks the fixes of the new version. The package did not restart it, usually because another voter was off.
+voter-versions-differ: >-
+  Yes. Members of different versions work together, but new features stay off until you finish the [upgrade](../guides/upgrade.md).
 speakers-older: >-
   Yes. Members of different versions work together. Finish the [upgrade](../guides/upgrade.md) when it suits you.
 node-unreachable: >-

@@ -8,8 +8,10 @@ import { FindingsSender } from '../../cluster/findings/sender.ts';
 import { historyAlarms } from '../../cluster/history/alarms.ts';
 import { diskAlarms } from '../../cluster/node/disk-problem.ts';
 import type { GuardStatus } from '../../cluster/status/document.ts';
+import { outdatedAgent, watchVoterVersions } from '../../cluster/status/versions.ts';
 import { hostFindings } from '../../cluster/status/warnings.ts';
 import { DEFAULT_HTTP_PORT } from '../../config/endpoint.ts';
+import { installedVersion } from '../../config/installed.ts';
 import { firstServerMark } from '../../config/paths.ts';
 import { version } from '../../config/version.ts';
 import { Monitors } from '../../events/agent/monitors.ts';
@@ -46,6 +48,7 @@ export function wireSources(c: Components): FactSources {
   const rollback = rollbackAlarms(paths.dataDir, c.node);
   const settings = wireHostSettings(c);
   const podRange = wirePodRange(c);
+  const voterVersions = watchVoterVersions();
   const bareVips = c.deps.config.role === 'voter' ? new BareVips(hasListener) : null;
   const serviceConflicts = new ServiceConflicts(() => [
     ...c.member.serviceVips.alarms(),
@@ -129,6 +132,8 @@ export function wireSources(c: Components): FactSources {
       ...hostSettingFaults(c.node.view(), settings),
       ...diskAlarms(c.node.diskProblem()),
       ...c.http.alarms(),
+      ...outdatedAgent(version, installedVersion()),
+      ...voterVersions(c.node.view().state.members, clock.now()),
     ],
   };
 }

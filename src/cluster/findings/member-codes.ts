@@ -32,6 +32,22 @@ export const memberCodes = {
     meaning: 'The agent has just started, and knows no leader yet.',
     remedy: anywhere('wait a few seconds'),
   },
+  'agent-outdated': {
+    severity: 'advice',
+    scope: 'host',
+    sharedBy: 'any',
+    meaning: 'A newer version is installed on this host, but the agent still runs the old one.',
+    remedy: { systemd: 'run `holdfast restart` on {host}', pod: 'restart its pod' },
+  },
+  'voter-versions-differ': {
+    severity: 'advice',
+    scope: 'cluster',
+    meaning: 'The voters, witnesses and learners have run different versions for 30 minutes.',
+    remedy: {
+      systemd: 'install the same version on all of them',
+      pod: `check their pods: ${listPods}`,
+    },
+  },
   'member-joining': {
     severity: 'unknown',
     scope: 'host',

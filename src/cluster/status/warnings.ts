@@ -33,7 +33,7 @@ import {
 import { addressAdvice, addressFaults } from './service-addresses.ts';
 import { serviceAdvice, serviceFaults } from './services.ts';
 import { areOnlyServicesDown, outlivesQuorum, setupAdvice } from './services-only.ts';
-import { olderSpeakers } from './speaker-versions.ts';
+import { olderSpeakers } from './versions.ts';
 
 /**
  * How many probes of a VIP in a row must have failed before a refused connection is reported. A

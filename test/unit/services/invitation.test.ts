@@ -5,7 +5,7 @@ import type { CreatedToken } from '../../../src/cluster/operations.ts';
 import { tokenTtlMs } from '../../../src/cluster/requests.ts';
 import { invitationDescription } from '../../../src/cluster/state/invitation.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
-import { olderSpeakers } from '../../../src/cluster/status/speaker-versions.ts';
+import { olderSpeakers } from '../../../src/cluster/status/versions.ts';
 import { Invitation } from '../../../src/services/agent/invitation.ts';
 import { InvitationKeeper } from '../../../src/services/controller/invitation.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
