@@ -12,6 +12,7 @@ import {
   print,
   type Register,
   withAgent,
+  withBusyAgent,
   withOutput,
 } from '../../cli-common/context.ts';
 import { applyEditBy } from '../../cli-common/spec-change.ts';
@@ -36,6 +37,7 @@ import type { Conflict } from '../kubernetes/competitors.ts';
 import type { ActiveConnection } from '../kubernetes/connection.ts';
 import type { DisconnectOptions } from '../kubernetes/disconnect.ts';
 import { findKubeconfig, kubeconfigDefault, kubeconfigFlag } from '../kubernetes/kubeconfig.ts';
+import type { ProbeCredentials } from '../kubernetes/probe-token.ts';
 import type { SpeakerPlace } from '../kubernetes/speaker-objects.ts';
 import type { SpeakerOptions } from '../kubernetes/speakers.ts';
 import { imageRepository } from '../manifest/image.ts';
@@ -48,10 +50,16 @@ interface ConnectOptions extends OutputOptions, Partial<ControllerFlags> {
   readonly gateway?: string;
   readonly crds?: boolean;
   readonly dryRun?: boolean;
+  readonly diff?: boolean;
+  /** Connect with a new token even if nothing has changed. */
+  readonly renews?: boolean;
   readonly yes?: boolean;
   readonly timeout: string;
 }
 
+const diffFlag = ['--diff', 'show what would change, and change nothing'] as const;
+/** How long a controller may take to start after a change of leader. */
+const CONTROLLER_STARTS_MS = 20_000;
 const namespaceDefault = '(default: as before, or holdfast-system)';
 
 export const registerKubernetes: Register = (program, context, done) => {
@@ -69,6 +77,7 @@ export const registerKubernetes: Register = (program, context, done) => {
   withChangeFlags(connecting)
     .option('--crds', 'install or update the AddressPool and BGPPeer definitions')
     .option('--dry-run', 'only print the ServiceAccount and its RBAC objects')
+    .option(...diffFlag)
     .option(
       '--yes',
       'connect even if another load balancer or Holdfast cluster is found, ' +
@@ -95,6 +104,7 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option('-f, --values <file>', "a file with the Helm chart's values to change")
     .option('-n, --namespace <name>', `created if it is missing ${namespaceDefault}`)
     .option(...kubeconfigFlag)
+    .option(...diffFlag)
     .option('--yes', 'make an existing namespace privileged')
     .option('--timeout <duration>', 'how long to wait for the pods', '5m')
     .action(
@@ -158,7 +168,7 @@ async function set(context: Context, options: ConnectOptions): Promise<ExitCode>
   if (active.isOfChart) throw setByChart();
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   await withAgent(context, options, (agent) => refuseOtherCluster(agent, kubeconfig));
-  return connect(context, { ...options, kubeconfig });
+  return connect(context, { ...options, kubeconfig, renews: true });
 }
 
 function notConnected(): OperatingError {
@@ -191,9 +201,10 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
   const { surveyCluster, speakerNeed, speakerText } = await import('../kubernetes/survey.ts');
   const { conflictsWith } = await import('../kubernetes/competitors.ts');
   const { activeConnection, connectRisks } = await import('../kubernetes/connection.ts');
+  const { changesText, connectionChanges } = await import('../kubernetes/changes.ts');
   const { untilEstablished } = await import('../kubernetes/definitions.ts');
   const { apiBackends, obtainProbeToken } = await import('../kubernetes/probe-token.ts');
-  return withAgent(context, options, async (agent) => {
+  return withBusyAgent(context, options, async (agent) => {
     // This call fails if there is no leader, so the command stops before it creates anything in
     // Kubernetes.
     const before = await agent.kubernetesStatus();
@@ -208,18 +219,35 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
     const { cluster, members } = await agent.status({ linearizable: false });
     const risks = await connectRisks(context.terminal, cluster.id, active, kubeconfig, account);
     if (risks.length > 0) await confirm(context.terminal, risks.join('; '), options);
-    if (pool !== null) await addDefaultPool(context, agent, pool);
+    const poolChanges = pool === null ? [] : await addDefaultPool(context, agent, pool, options);
     if (pool !== null && !account.isDefault && options.classOnly === undefined) {
       context.terminal.err(
         'note: the earlier --class-only still applies; to serve Services without a class, run ' +
           '`holdfast kubernetes set --no-class-only`\n',
       );
     }
-    if (holdsDrains(before) && account.drainHoldImage === undefined)
-      await deleteDrainHold(kubeconfig);
-    const created = await createAccount(kubeconfig, cluster.id, account, definitions);
-    const probe = await obtainProbeToken(kubeconfig, await apiBackends(agent, members));
-    await agent.connectKubernetes({ ...created, ...account, probeToken: probe.token });
+    const wanted = { clusterId: cluster.id, account, definitions };
+    const pending = await connectionChanges(kubeconfig, active, wanted);
+    const backends = await apiBackends(agent, members);
+    let probe: ProbeCredentials = {};
+    if (pending.length === 0) {
+      probe = await obtainProbeToken(kubeconfig, backends);
+      if (options.renews || !(await isWorking(context, agent, timeoutMs, probe)))
+        pending.push("~ the controller's tokens");
+    }
+    const changes = [...poolChanges, ...pending];
+    const outcome = { changed: changes.length > 0, changes };
+    if (options.diff) {
+      print(context, options, { connected: before.connected, ...outcome }, changesText(changes));
+      return 0;
+    }
+    if (pending.length > 0) {
+      if (holdsDrains(before) && account.drainHoldImage === undefined)
+        await deleteDrainHold(kubeconfig);
+      const created = await createAccount(kubeconfig, cluster.id, account, definitions);
+      probe = await obtainProbeToken(kubeconfig, backends);
+      await agent.connectKubernetes({ ...created, ...account, probeToken: probe.token });
+    }
 
     const status = await untilRunning(context, agent, timeoutMs);
     if (options.crds) await untilEstablished(context, kubeconfig, definitions, timeoutMs);
@@ -230,7 +258,7 @@ async function connect(context: Context, options: ConnectOptions): Promise<ExitC
     const advice = ciliumText + speakerText(speakers, dataDirSuffix(pathsOf(options)));
     const text = `${statusText(status)}\n${advice}`;
     const found = { speakers, competitors: conflicts.map(({ name }) => name) };
-    print(context, options, { ...status, ...found }, text);
+    print(context, options, { ...status, ...found, ...outcome }, text);
     return isRunning(status) ? 0 : 1;
   });
 }
@@ -318,8 +346,13 @@ function reportConflicts(context: Context, conflicts: readonly Conflict[], refus
  * Adds the pool of `--pool`. If a pool with these addresses already exists, only the interface and
  * gateway that the command gives are changed in it.
  */
-async function addDefaultPool(context: Context, agent: Operations, pool: PoolSpec): Promise<void> {
-  await applyEditBy(agent, {}, (spec) => {
+async function addDefaultPool(
+  context: Context,
+  agent: Operations,
+  pool: PoolSpec,
+  { diff = false }: ConnectOptions,
+): Promise<readonly string[]> {
+  const { changes } = await applyEditBy(agent, { dryRun: diff }, (spec) => {
     const same = spec.pools?.find(({ addresses }) => addresses.join() === pool.addresses.join());
     if (same !== undefined) {
       const { interface: link, gateway } = pool;
@@ -336,6 +369,25 @@ async function addDefaultPool(context: Context, agent: Operations, pool: PoolSpe
     return addPool(pool, { onQuorumLoss: 'keep' })(spec);
   });
   await warnOfPool(context, pool);
+  return changes;
+}
+
+/**
+ * Whether the present connection needs no new tokens: its controller runs, and the health check has
+ * a token that the API servers accept, if it needs one.
+ */
+async function isWorking(
+  context: Context,
+  agent: Operations,
+  timeoutMs: number,
+  probe: ProbeCredentials,
+): Promise<boolean> {
+  const status = await untilRunning(context, agent, Math.min(timeoutMs, CONTROLLER_STARTS_MS));
+  if (!status.connected || !isRunning(status)) return false;
+  if (status.hasProbeToken !== true) return probe.token === undefined;
+  const { frontends } = await agent.status({ linearizable: false });
+  const isRefused = frontends.some(({ backends }) => backends.some((it) => it.unauthorized));
+  return probe.token !== undefined && !isRefused;
 }
 
 async function untilRunning(

@@ -3,16 +3,19 @@
  * The speakers run in the same pods that the Helm chart would create.
  */
 
-import type { V1DaemonSet, V1Namespace } from '@kubernetes/client-node';
+import type { V1DaemonSet, V1Namespace, V1Secret } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
 import { count } from '../../base/words.ts';
-import { type Context, type ExitCode, print, withAgent } from '../../cli-common/context.ts';
+import { type Context, type ExitCode, print, withBusyAgent } from '../../cli-common/context.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue } from '../../cli-common/values.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { tokenTtlMs } from '../../cluster/requests.ts';
+import { isoTime } from '../../cluster/spec/duration.ts';
+import { decodeState } from '../../cluster/state/codec.ts';
 import {
   invitationDescription,
+  invitationOf,
   isInvitation,
   type SecretName,
 } from '../../cluster/state/invitation.ts';
@@ -25,6 +28,7 @@ import { readValuesFile } from '../manifest/documents.ts';
 import { installation } from '../manifest/installation.ts';
 import { render } from '../manifest/template.ts';
 import type { Values } from '../manifest/values.ts';
+import { applyQuery, changesText, objectChanges } from './changes.ts';
 import { findKubeconfig } from './kubeconfig.ts';
 import {
   find,
@@ -44,6 +48,7 @@ import { changedValues, isWiping } from './speaker-values.ts';
 export interface SpeakerOptions extends SpeakerPlace {
   readonly image?: string;
   readonly values?: string;
+  readonly diff?: boolean;
 }
 
 const enforceLabel = 'pod-security.kubernetes.io/enforce';
@@ -79,27 +84,38 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
   const namespace = await speakerNamespace(context, options);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
   return withKubeconfig(kubeconfig, 'add the speakers', async (api): Promise<ExitCode> => {
-    const [running, given, tokenExpires] = await withAgent(context, options, async (agent) => {
+    const { changes, tokenExpires } = await withBusyAgent(context, options, async (agent) => {
       if (!(await refuseOtherCluster(agent, kubeconfig))) throw notConnected();
       const running = await findDaemonSet(api, namespace);
       if (running !== null) await refuseOtherSpeakers(agent, api, kubeconfig, running);
       if (isWiping(running)) throw beingRemoved();
       const given = running === null ? file.values : changedValues(running, file.document);
+      const values = {
+        ...given,
+        enabled: true,
+        wipe: false,
+        image: { ...given.image, ...imageOf(options.image, file.hasRepository, running) },
+        voters: { ...given.voters, enabled: false },
+        speakers: { ...given.speakers, enabled: true },
+      };
       const secret = { namespace, name: given.speakers.joinSecret };
-      await prepareNamespace(api, namespace, options.yes === true);
-      for (const object of renewalGrant(secret)) await apply(api, object);
-      return [running, given, await invite(api, agent, secret)] as const;
+      const first = await namespaceObjects(api, namespace, options.yes === true);
+      const before = [...first, ...renewalGrant(secret)];
+      const after = render(installation({}).speakers, { namespace, values }) as AccountObject[];
+      const invitation = await planInvitation(context, api, agent, secret);
+      const changes = await objectChanges(api, 'APPLY', [...before, ...after]);
+      if (invitation.validUntil === null) changes.push(`~ Secret ${namespace}/${secret.name}`);
+      if (options.diff === true) return { changes, tokenExpires: invitation.validUntil };
+      for (const object of before) await apply(api, object);
+      const tokenExpires = invitation.validUntil ?? (await invite(api, agent, secret, invitation));
+      for (const object of after) await apply(api, object);
+      return { changes, tokenExpires };
     });
-    const values = {
-      ...given,
-      enabled: true,
-      wipe: false,
-      image: { ...given.image, ...imageOf(options.image, file.hasRepository, running) },
-      voters: { ...given.voters, enabled: false },
-      speakers: { ...given.speakers, enabled: true },
-    };
-    const objects = render(installation({}).speakers, { namespace, values });
-    for (const object of objects as readonly AccountObject[]) await apply(api, object);
+    const outcome = { namespace, tokenExpires, changed: changes.length > 0, changes };
+    if (options.diff === true) {
+      print(context, options, outcome, changesText(changes));
+      return 0;
+    }
 
     const { ready, desired, isDone, refusal } = await untilRolledOut(
       context,
@@ -110,7 +126,7 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
     const text =
       `${ready} of ${count(desired, 'speaker')} ready, in the namespace ${namespace}.\n` +
       'New workers get one by themselves. Repeat this command after an upgrade.\n';
-    print(context, options, { namespace, ready, desired, tokenExpires }, text);
+    print(context, options, { ...outcome, ready, desired }, text);
     if (isDone) return 0;
     const reason = refusal === null ? await waitingReason(api, namespace) : `; ${refusal}`;
     const logs = `kubectl -n ${namespace} logs daemonset/${speakerName}`;
@@ -142,12 +158,16 @@ function notConnected(): OperatingError {
 }
 
 /**
- * Makes sure that the namespace exists and admits privileged pods. The speakers need the host's
- * network, host paths and capabilities.
+ * What to apply so that the namespace exists and admits privileged pods. The speakers need the
+ * host's network, host paths and capabilities.
  */
-async function prepareNamespace(api: Api, name: string, mayRelax: boolean): Promise<void> {
+async function namespaceObjects(
+  api: Api,
+  name: string,
+  mayRelax: boolean,
+): Promise<AccountObject[]> {
   const existing = await find<V1Namespace>(api, `/api/v1/namespaces/${name}`);
-  if (existing !== null && (await admitsHostPods(api, name))) return;
+  if (existing !== null && (await admitsHostPods(api, name))) return [];
   if (existing !== null && !mayRelax) {
     throw new OperatingError({
       code: 'needs-confirmation',
@@ -158,7 +178,7 @@ async function prepareNamespace(api: Api, name: string, mayRelax: boolean): Prom
     });
   }
   const metadata = { name, labels: { [enforceLabel]: 'privileged' } };
-  await apply(api, { apiVersion: 'v1', kind: 'Namespace', metadata });
+  return [{ apiVersion: 'v1', kind: 'Namespace', metadata }];
 }
 
 /**
@@ -176,19 +196,52 @@ async function admitsHostPods(api: Api, namespace: string): Promise<boolean> {
 
 async function apply(api: Api, object: AccountObject): Promise<void> {
   const path = `${collectionPath(object)}/${object.metadata.name}`;
-  await api.call('APPLY', `${path}?fieldManager=holdfast&force=true`, object);
+  await api.call('APPLY', `${path}?${applyQuery}`, object);
+}
+
+interface Invitation {
+  /** What the Secret must have besides the token. */
+  readonly fields: Readonly<Record<string, string>>;
+  /** The expiry of the Secret's token; null if the Secret must be written anew. */
+  readonly validUntil: string | null;
+}
+
+/** The Secret stays if it names today's voters and CA, and its token is not due for renewal. */
+async function planInvitation(
+  { clock }: Context,
+  api: Api,
+  agent: Operations,
+  { namespace, name }: SecretName,
+): Promise<Invitation> {
+  const { cluster, members } = await agent.status({ linearizable: true });
+  const voters = members.filter(({ role }) => role === 'voter' || role === 'learner');
+  const { caHash } = await agent.caStatus();
+  const peers = voters.map(({ address }) => address).join();
+  const fields = { clusterId: cluster.id, peers, caHash };
+  const path = `/api/v1/namespaces/${namespace}/secrets/${encodeURIComponent(name)}`;
+  const { data = {} } = (await find<V1Secret>(api, path).catch(() => null)) ?? {};
+  const read = (key: string): string => Buffer.from(data[key] ?? '', 'base64').toString();
+  const { tokens } = decodeState((await agent.saveSnapshot()).state);
+  const newest = tokens.findLast(isInvitation);
+  const isValid =
+    newest?.secretHash === systemCrypto().sha256Hex(read('token')) &&
+    newest.description === invitationDescription({ namespace, name }) &&
+    (invitationOf({ tokens })?.renewAtWallMs ?? 0) > clock.wallNow() &&
+    Object.entries(fields).every(([key, value]) => read(key) === value);
+  return { fields, validUntil: isValid ? isoTime(newest.expiresWallMs) : null };
 }
 
 /** Replaces the token with which the pods join, and returns its expiry. */
-async function invite(api: Api, agent: Operations, metadata: SecretName): Promise<string> {
-  const { cluster, members } = await agent.status({ linearizable: true });
+async function invite(
+  api: Api,
+  agent: Operations,
+  metadata: SecretName,
+  { fields }: Invitation,
+): Promise<string> {
   const former = (await agent.listTokens()).filter(isInvitation);
-  const voters = members.filter(({ role }) => role === 'voter' || role === 'learner');
   const token = generateToken(systemCrypto(), 'speaker');
-  const { caHash } = await agent.caStatus();
-  const peers = voters.map(({ address }) => address).join();
   const data = Object.fromEntries(
-    Object.entries({ clusterId: cluster.id, peers, caHash, token }).map(([key, value]) => [
+    Object.entries({ ...fields, token }).map(([key, value]) => [
       key,
       Buffer.from(value).toString('base64'),
     ]),

@@ -116,6 +116,11 @@ function backupOrder(backends: readonly StaticBackend[]): { readonly backupOrder
   return backups.length < 2 ? {} : { backupOrder: backups.map(itemName).join(', ') };
 }
 
+/** Like {@link diffSpecs}, for any two values of a document. */
+export function diffValues(root: string, old: unknown, now: unknown): string[] {
+  return linesOf({ root, old, now }).flat();
+}
+
 function linesOf(section: Section): [removedOrChanged: string[], added: string[]] {
   const old = flatten(section.root, section.old ?? {});
   const now = flatten(section.root, section.now ?? {});

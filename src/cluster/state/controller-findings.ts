@@ -92,7 +92,7 @@ export interface ControllerFindings {
   readonly vipServices?: VipServices;
   /**
    * Set if kube-proxy was seen in IPVS mode. The value is the `id` that the connection to
-   * Kubernetes had at that time. Each `holdfast kubernetes connect` changes that ID, so the finding
+   * Kubernetes had at that time. Each `holdfast kubernetes set` changes that ID, so the finding
    * does not carry over to a new connection.
    */
   readonly ipvsSeenBy?: string;

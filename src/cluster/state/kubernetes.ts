@@ -59,7 +59,7 @@ export interface MemberNode {
 }
 
 export interface KubernetesConnection extends KubernetesSettings, Discovery {
-  /** Changes with each `holdfast kubernetes connect`. */
+  /** Changes with each `holdfast kubernetes set`, and each `connect` that changes something. */
   readonly id: string;
   /** Hex SHA-256 of the newest token. */
   readonly tokenHash: string;

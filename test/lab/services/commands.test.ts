@@ -169,6 +169,54 @@ test('add-speakers keeps the values that it is not given, also those of 0.6.0', 
   assert.deepEqual(await addSpeakers(''), reset);
 });
 
+interface Changes {
+  readonly changed: boolean;
+  readonly changes: readonly string[];
+}
+
+/** The output of a command, even if it then gives up waiting for the speakers. */
+async function changesOf(line: string): Promise<Changes> {
+  const { stdout, stderr } = await n1.cli(argsOf(`${line} -o json`));
+  assert.notEqual(stdout, '', stderr);
+  const { changed, changes } = JSON.parse(stdout) as Changes;
+  return { changed, changes };
+}
+
+test('connect and add-speakers say what changes, and a repetition changes nothing', async () => {
+  const nothing = { changed: false, changes: [] };
+  const traces = async (): Promise<unknown> => [
+    await n1.must(['token', 'list']),
+    JSON.parse(await n1.must(['kubernetes', 'status', '-o', 'json'])).controller.pid,
+  ];
+  for (const [line, expected] of [
+    [
+      'connect --crds --mark-dead-pods',
+      /^\+ CustomR.*^~ ClusterRole .*markDeadPods: false → true/ms,
+    ],
+    [`add-speakers ${briefly} --image registry.example/next`, /^~ DaemonSet .*lb:.* → .*next:/],
+  ] as const) {
+    const planned = await changesOf(`${line} --diff`);
+    assert.match(planned.changes.join('\n'), expected);
+    assert.deepEqual(await changesOf(line), { ...planned, changed: true });
+    const former = await traces();
+    assert.deepEqual(await changesOf(line), nothing);
+    assert.deepEqual(await traces(), former);
+  }
+  assert.equal((await changesOf('set')).changed, true, '`set` renews the token');
+
+  await api.call(
+    'DELETE',
+    `/api/v1/namespaces/holdfast-system/secrets/${values.speakers.joinSecret}`,
+  );
+  const { changes } = await changesOf(`add-speakers ${briefly}`);
+  assert.deepEqual(changes, [`~ Secret holdfast-system/${values.speakers.joinSecret}`]);
+  // The old token does not work for a new account of the same name.
+  await api.call('DELETE', account);
+  const again = { metadata: { name: 'holdfast' }, automountServiceAccountToken: false };
+  await api.call('POST', '/api/v1/namespaces/kube-system/serviceaccounts', again);
+  assert.equal((await changesOf('connect')).changed, true);
+});
+
 test("a migration does not conclude in another cluster's Kubernetes", async () => {
   const { kubeconfig } = api;
   writeMigration(n2, {
