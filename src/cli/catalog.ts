@@ -16,6 +16,7 @@ export const catalog: Readonly<Record<string, () => Promise<Register>>> = {
   get: async () => (await import('./commands/get.ts')).registerGet,
   diff: async () => (await import('./commands/apply.ts')).registerDiff,
   apply: async () => (await import('./commands/apply.ts')).registerApply,
+  reconcile: async () => (await import('./commands/reconcile.ts')).registerReconcile,
   vip: async () => (await import('./commands/vip.ts')).registerVip,
   frontend: async () => (await import('./commands/frontend.ts')).registerFrontend,
   backend: async () => (await import('./commands/backend.ts')).registerBackend,

@@ -78,6 +78,13 @@ const helpOf: Readonly<Record<string, Help>> = {
     task: change,
     examples: ['holdfast apply -f spec.yaml --dry-run', 'holdfast apply -f spec.yaml'],
   },
+  reconcile: {
+    task: change,
+    examples: [
+      'holdfast reconcile cluster -f cluster.yaml --dry-run',
+      'holdfast reconcile host -f host.yaml',
+    ],
+  },
   kubernetes: {
     task: change,
     examples: [

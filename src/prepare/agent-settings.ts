@@ -10,7 +10,7 @@ import { mistakeText, parseYaml } from '../config/yaml.ts';
  * The fields of `agent.yaml` that `--agent-config` may set. All other fields are filled in from the
  * cluster and the host.
  */
-const fields = [
+export const settingFields = [
   'http',
   'interface',
   'interfaces',
@@ -21,7 +21,7 @@ const fields = [
   'log',
 ] as const;
 
-export type AgentSettings = Pick<AgentConfig, (typeof fields)[number]>;
+export type AgentSettings = Pick<AgentConfig, (typeof settingFields)[number]>;
 
 /** The flags that override the file. */
 export interface SettingFlags {
@@ -37,10 +37,10 @@ export function parseAgentSettings(text: string, path: string, flags: SettingFla
   if (!parsed.ok) throw invalid(path, parsed.mistakes.map(mistakeText)[0] ?? 'it is malformed');
   const given = parsed.value;
   if (!isRecord(given)) throw invalid(path, 'it must be a mapping');
-  const allowed: readonly string[] = ['apiVersion', 'kind', ...fields];
+  const allowed: readonly string[] = ['apiVersion', 'kind', ...settingFields];
   const refused = Object.keys(given).find((key) => !allowed.includes(key));
   if (refused !== undefined) {
-    throw invalid(path, `${refused} cannot be set here, only ${fields.join(', ')}`);
+    throw invalid(path, `${refused} cannot be set here, only ${settingFields.join(', ')}`);
   }
   const { http = {} } = given;
   // The agent's own validation accepts only a whole `agent.yaml`. To check the given settings with

@@ -378,6 +378,7 @@ export const rules: readonly Rule[] = [
     may: ['services/controller/account.ts', 'services/resources', 'zod'],
     why: 'the chart installs the permissions and the CRDs that the controller uses',
   },
+  { path: 'cli/reconcile', may: ['zod'], why: 'validates the variables that it is given' },
   { path: 'cli/swept-text.ts', may: ['type linux/cleanup.ts'], why: 'prints what was removed' },
   {
     path: 'cli/offline.ts',

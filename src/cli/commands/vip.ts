@@ -27,7 +27,7 @@ interface AddOptions extends EditOptions, RoutingOptions {
   readonly interface?: string;
 }
 
-type NewVip = Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>;
+export type NewVip = Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>;
 
 export const registerVip: Register = (program, context, done) => {
   const vip = program.command('vip').description('manage control-plane VIPs: add, remove, list');
@@ -102,7 +102,7 @@ export const registerVip: Register = (program, context, done) => {
  * @param check validates an address that a DHCP server offers, before the lease is taken, and
  *   resolves with whether the VIP is new. Null in a dry run, which takes no lease.
  */
-async function obtainVips(
+export async function obtainVips(
   { clock, terminal }: Context,
   given: string,
   link: string | null,

@@ -14,22 +14,30 @@ export const kubeconfigFlag = [
   `administrator kubeconfig, never stored ${kubeconfigDefault}`,
 ] as const;
 
+const known = distributions.map(({ kubeconfig }) => kubeconfig);
+
 /**
  * Uses `$KUBECONFIG` if it is set. Otherwise it prefers the kubeconfig of a distribution that is
  * installed on this host to ~/.kube/config, whose current context may point at any cluster.
  */
+export function kubeconfigCandidates(
+  { environment }: Pick<Context, 'environment'>,
+  exists: (path: string) => boolean = existsSync,
+): readonly string[] {
+  const named = environment.kubeconfig?.split(delimiter).filter((path) => path !== '') ?? [];
+  if (named.length > 0) return named;
+  const found = [known, [join(homedir(), '.kube/config')]].map((paths) =>
+    paths.filter((path) => exists(path)),
+  );
+  return found.find((paths) => paths.length > 0) ?? [];
+}
+
+/** The only one of the {@link kubeconfigCandidates}. */
 export function findKubeconfig(
   { environment, terminal }: Pick<Context, 'environment' | 'terminal'>,
   exists: (path: string) => boolean = existsSync,
 ): string {
-  const known = distributions.map(({ kubeconfig }) => kubeconfig);
-  const named = environment.kubeconfig?.split(delimiter).filter((path) => path !== '') ?? [];
-  const candidates =
-    named.length > 0
-      ? named
-      : ([known, [join(homedir(), '.kube/config')]]
-          .map((paths) => paths.filter((path) => exists(path)))
-          .find((paths) => paths.length > 0) ?? []);
+  const candidates = kubeconfigCandidates({ environment }, exists);
   const [found, ...others] = candidates;
   if (found === undefined) {
     const places = ['$KUBECONFIG', ...known, '~/.kube/config'].join(', ');

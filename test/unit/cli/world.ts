@@ -17,6 +17,8 @@ export interface Outcome {
 }
 
 export interface WorldOptions {
+  /** A command that would wait less than this for the agent's status fails. */
+  readonly agentDelayMs?: number;
   /** The agent's handlers. Other operations must not be called. */
   readonly agent?: Partial<Operations>;
   /** Replaces the clock that does not advance. */
@@ -58,7 +60,9 @@ export async function command(args: readonly string[], options: WorldOptions = {
       drain: async () => options.readerGoes !== true,
       readInput: async () => options.input ?? '',
     },
-    async connect() {
+    async connect(_paths, _clock, patienceMs = Number.POSITIVE_INFINITY) {
+      if (patienceMs < (options.agentDelayMs ?? 0))
+        throw new OperatingError({ code: 'timeout', message: 'no answer in time' });
       if (options.agent === undefined) {
         throw new OperatingError({ code: 'agent-down', message: 'nobody', hint: 'start one' });
       }

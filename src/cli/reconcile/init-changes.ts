@@ -1,0 +1,160 @@
+/**
+ * Turns a change to the arguments of `holdfast init` into a change of the spec. Pure.
+ *
+ * `init` runs only once, and operators then also change the spec with commands. So only what
+ * differs between the arguments of the last run and today's is applied. For example, a frontend
+ * that was removed with `holdfast frontend remove` stays removed, as long as its `--frontend` is
+ * unchanged.
+ */
+import { ipFamily } from '../../base/ip.ts';
+import { sameData } from '../../base/same-data.ts';
+import { defaultSpec } from '../../cluster/spec/document.ts';
+import { withoutAnnouncement } from '../../cluster/spec/routing.ts';
+import type { FrontendSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
+import type { InitRequest } from '../../prepare/init.ts';
+import type { NewVip } from '../commands/vip.ts';
+
+/** The part of the arguments that describes the spec. */
+export type InitSpec = Pick<
+  InitRequest,
+  'vips' | 'vipPort' | 'backendPort' | 'frontends' | 'routing'
+>;
+
+export interface InitChange {
+  readonly before: InitSpec;
+  readonly now: InitSpec;
+  /** The addresses for the entries of `--vip` that {@link missingVips} has listed. */
+  readonly obtained: readonly NewVip[];
+  /** What a new VIP serves: `now`, with the ports of the distribution that is installed. */
+  readonly served: InitSpec;
+}
+
+/** Whether an entry of `--vip`, which is an address, a DNS name or `dhcp`, stands for this VIP. */
+function isNamed({ address, dnsName, dhcp }: NewVip, text: string): boolean {
+  if (dhcp !== undefined && (text === 'dhcp' || text === `dhcp:${dhcp.clientId}`)) return true;
+  return text === address || text === dnsName;
+}
+
+export function vipsNamedBy({ vips }: InitSpec, spec: Spec): VipSpec[] {
+  return spec.vips.filter((vip) => vips.some((text) => isNamed(vip, text)));
+}
+
+/** The entries of `--vip` for which the spec has no VIP. */
+export function missingVips({ vips }: InitSpec, spec: Spec): string[] {
+  return vips.filter((text) => !spec.vips.some((vip) => isNamed(vip, text)));
+}
+
+export function portsOf({ vipPort, frontends }: InitSpec): number[] {
+  return [vipPort, ...frontends.map(({ port }) => port)];
+}
+
+export function isAt(frontend: FrontendSpec, vip: string, port: number): boolean {
+  return frontend.vip === vip && frontend.port === port && frontend.protocol === 'tcp';
+}
+
+export function withInitChanges(live: Spec, change: InitChange): Spec {
+  const { before, now, obtained, served } = change;
+  // A new DNS name or client ID may stand for a VIP that the cluster has already.
+  const vips = live.vips.map((vip) => ({
+    ...vip,
+    ...obtained.find(({ address }) => address === vip.address),
+  }));
+  let spec: Spec = { ...live, vips };
+  const added = obtained.filter(({ address }) => vips.every((vip) => vip.address !== address));
+  const kept = vipsNamedBy(now, spec).map(({ address }) => address);
+  for (const old of vipsNamedBy(before, live).filter(({ address }) => !kept.includes(address))) {
+    const at = added.findIndex(({ address }) => ipFamily(address) === ipFamily(old.address));
+    const [successor] = at < 0 ? [] : added.splice(at, 1);
+    spec = successor === undefined ? withoutVip(spec, old) : withSuccessor(spec, old, successor);
+  }
+  for (const { address } of vipsNamedBy(now, spec)) spec = withPorts(spec, address, before, now);
+  spec = withRouting(spec, before, now);
+  for (const vip of added) {
+    const fresh = defaultSpec({ ...served, vips: [{ ...vip, interface: null }] });
+    const announced = fresh.vips.map((it) => ({ ...it, ...now.routing?.announcement }));
+    spec = withFrontends({ ...spec, vips: [...spec.vips, ...announced] }, fresh.frontends);
+  }
+  return spec;
+}
+
+function withoutVip(spec: Spec, { address }: VipSpec): Spec {
+  return {
+    ...spec,
+    vips: spec.vips.filter((vip) => vip.address !== address),
+    frontends: spec.frontends.filter(({ vip }) => vip !== address),
+  };
+}
+
+/** A VIP that replaces another takes over its settings and its frontends. */
+function withSuccessor(spec: Spec, old: VipSpec, successor: NewVip): Spec {
+  const { dhcp: _dhcp, dnsName: _dnsName, ...settings } = old;
+  return {
+    ...spec,
+    vips: spec.vips.map((vip) =>
+      vip.address === old.address ? { ...settings, ...successor } : vip,
+    ),
+    frontends: spec.frontends.map((frontend) =>
+      frontend.vip === old.address ? { ...frontend, vip: successor.address } : frontend,
+    ),
+  };
+}
+
+/** Adds the frontends whose ports are free. A name that is taken gets a number. */
+function withFrontends(spec: Spec, added: readonly FrontendSpec[]): Spec {
+  const frontends = [...spec.frontends];
+  for (const frontend of added) {
+    if (frontends.some((it) => isAt(it, frontend.vip, frontend.port))) continue;
+    const taken = new Set(frontends.map(({ name }) => name));
+    let { name } = frontend;
+    for (let number = 2; taken.has(name); number++) name = `${frontend.name}-${number}`;
+    frontends.push({ ...frontend, name });
+  }
+  return { ...spec, frontends };
+}
+
+/** Applies the changes to the ports on one VIP. */
+function withPorts(spec: Spec, address: string, before: InitSpec, now: InitSpec): Spec {
+  const frontendsOf = (init: InitSpec): readonly FrontendSpec[] =>
+    defaultSpec({ ...init, vips: [{ address, interface: null }] }).frontends;
+  // The names say which frontends correspond: one is the API's, and the others are named by port.
+  const [olds, nows] = [frontendsOf(before), frontendsOf(now)];
+  const frontends = spec.frontends.flatMap((live) => {
+    const old = olds.find(({ port }) => isAt(live, address, port));
+    if (old === undefined) return live;
+    const next = nows.find(({ name }) => name === old.name);
+    if (next === undefined) return [];
+    // The operator may have added the API's new port already, to move the clients without a gap.
+    const isReplaced = spec.frontends.some((it) => isAt(it, address, next.port));
+    const isStillNamed = olds.some(({ port }) => port === next.port);
+    return isReplaced && !isStillNamed ? [] : changedFrontend(live, old, next);
+  });
+  const added = nows.filter(({ name }) => olds.every((old) => old.name !== name));
+  return withFrontends({ ...spec, frontends }, added);
+}
+
+/** Gives `live` the fields in which `next` differs from `old`. */
+function changedFrontend(live: FrontendSpec, old: FrontendSpec, next: FrontendSpec): FrontendSpec {
+  const { members } = next.backends;
+  return {
+    ...live,
+    port: next.port,
+    ...(!sameData(members, old.backends.members) && { backends: { ...live.backends, members } }),
+    ...(!sameData(next.healthCheck, old.healthCheck) && { healthCheck: next.healthCheck }),
+  };
+}
+
+function withRouting(spec: Spec, before: InitSpec, now: InitSpec): Spec {
+  if (sameData(before.routing, now.routing)) return spec;
+  const { announcement = {}, peers: wanted = [] } = now.routing ?? {};
+  const { announcement: formerAnnouncement = {}, peers: former = [] } = before.routing ?? {};
+  const named = sameData(announcement, formerAnnouncement) ? [] : vipsNamedBy(now, spec);
+  const vips = spec.vips.map((vip) =>
+    named.includes(vip) ? { ...withoutAnnouncement(vip), ...announcement } : vip,
+  );
+  const changed = wanted.filter((peer) => !former.some((it) => sameData(it, peer)));
+  const dropped = former.filter((peer) => wanted.every((it) => it.address !== peer.address));
+  const replaced = new Set([...changed, ...dropped].map(({ address }) => address));
+  const { bgp, ...rest } = spec;
+  const peers = [...(bgp?.peers ?? []).filter(({ address }) => !replaced.has(address)), ...changed];
+  return { ...rest, vips, ...(peers.length > 0 && { bgp: { peers } }) };
+}
