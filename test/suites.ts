@@ -185,6 +185,7 @@ export function runsAlone(file: string): boolean {
     'lab/balancing/two-faults',
     'lab/vip/many-vips',
     'lab/failover/default-timing',
+    'packages/ansible-kubeadm',
   ];
   return labs.includes(file);
 }

@@ -81,9 +81,18 @@ export class KubernetesNode {
     this.system = system;
   }
 
-  /** @param shared a directory that the node can read; it contains the archive `image` */
-  static async boot(lab: Lab, host: Host, shared: string, image: string): Promise<KubernetesNode> {
-    const root = `${programLayer}:${debianLayer}`;
+  /**
+   * @param shared a directory that the node can read; it contains the archive `image`
+   * @param layers root file systems with further programs
+   */
+  static async boot(
+    lab: Lab,
+    host: Host,
+    shared: string,
+    image: string,
+    layers: readonly string[] = [],
+  ): Promise<KubernetesNode> {
+    const root = [programLayer, ...layers, debianLayer].join(':');
     const system = await Booted.boot(host, { root, shared, runsContainers: true });
     const node = new KubernetesNode(lab, host, system);
     await node.#addRoutes();

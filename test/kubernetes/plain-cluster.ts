@@ -66,18 +66,22 @@ export interface ClusterNetwork {
   install(cluster: PlainCluster): Promise<void>;
 }
 
+/** Gives kube-proxy its programs from the node, as the control plane gets them. */
+export function kubeProxyPatch(): object {
+  const paths = { programs: '/usr', alternatives: '/etc/alternatives' };
+  const volumes = Object.entries(paths).map(([name, path]) => ({ name, hostPath: { path } }));
+  const volumeMounts = Object.entries(paths).map(([name, mountPath]) => ({ name, mountPath }));
+  const spec = { containers: [{ name: 'kube-proxy', volumeMounts }], volumes };
+  return { spec: { template: { spec } } };
+}
+
 /** The bridge that every node has, and kube-proxy. */
 const withKubeProxy: ClusterNetwork = {
   ipv6: false,
   kubeadm: {},
   daemonSet: 'kube-proxy',
   async install(cluster) {
-    // kube-proxy gets its programs from the node, as the control plane does.
-    const paths = { programs: '/usr', alternatives: '/etc/alternatives' };
-    const volumes = Object.entries(paths).map(([name, path]) => ({ name, hostPath: { path } }));
-    const volumeMounts = Object.entries(paths).map(([name, mountPath]) => ({ name, mountPath }));
-    const spec = { containers: [{ name: 'kube-proxy', volumeMounts }], volumes };
-    const patch = JSON.stringify({ spec: { template: { spec } } });
+    const patch = JSON.stringify(kubeProxyPatch());
     await cluster.kubectl(`-n kube-system patch daemonset kube-proxy --patch ${patch}`);
   },
 };

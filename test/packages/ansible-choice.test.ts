@@ -13,11 +13,12 @@ const tasks = [
   { debug: { msg: 'chose <{{ holdfast_package }}>' } },
 ];
 
-async function chosen(manager: string, files: readonly string[]): Promise<string> {
+async function chosen(manager: string, names: readonly string[], pinned = ''): Promise<string> {
   using home = mkdtempDisposableSync(join(tmpdir(), 'holdfast-ansible-'));
-  for (const name of files) writeFileSync(join(home.path, name), '');
+  for (const name of names) writeFileSync(join(home.path, name), '');
   const vars = {
     holdfast_packages: home.path,
+    holdfast_version: pinned,
     ansible_pkg_mgr: manager,
     ansible_architecture: 'x86_64',
   };
@@ -31,13 +32,17 @@ async function chosen(manager: string, files: readonly string[]): Promise<string
   return basename(/chose <(.*)>/.exec(output)?.[1] ?? assert.fail(output));
 }
 
+const files = versions.flatMap((it) => [`holdfast_${it}_amd64.deb`, `holdfast-${it}-1.x86_64.rpm`]);
+
 test('it takes the newest, and 0.10.0 is newer than 0.9.0', async () => {
-  const files = versions.flatMap((it) => [
-    `holdfast_${it}_amd64.deb`,
-    `holdfast-${it}-1.x86_64.rpm`,
-  ]);
   assert.equal(await chosen('apt', files), 'holdfast_0.10.0_amd64.deb');
   assert.equal(await chosen('dnf', files), 'holdfast-0.10.0-1.x86_64.rpm');
+});
+
+test('holdfast_version pins the version', async () => {
+  assert.equal(await chosen('apt', files, '0.9.0'), 'holdfast_0.9.0_amd64.deb');
+  assert.equal(await chosen('dnf', files, '0.1.0'), 'holdfast-0.1.0-1.x86_64.rpm');
+  await assert.rejects(chosen('apt', files, '0.9'), /no package of version 0.9 for this host/);
 });
 
 test('it fails without a package for the host', async () => {

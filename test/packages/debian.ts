@@ -27,10 +27,14 @@ export function bootAll(lab: Lab): Promise<readonly Booted[]> {
 }
 
 /** @param system a root file system of packaging/setup.sh */
-export async function bootOne(host: Host, system = 'debian-12'): Promise<Booted> {
+export function debianRoot(system = 'debian-12'): string {
   const debian = join(root, '.cache/hosts', system);
   if (!existsSync(debian)) throw new Error('no Debian to boot: run packaging/setup.sh hosts');
-  return Booted.boot(host, { root: debian, shared: packages });
+  return debian;
+}
+
+export async function bootOne(host: Host, system?: string): Promise<Booted> {
+  return Booted.boot(host, { root: debianRoot(system), shared: packages });
 }
 
 export async function statusOn(host: Booted): Promise<StatusDocument> {

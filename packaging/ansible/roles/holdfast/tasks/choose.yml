@@ -1,4 +1,5 @@
-# Sets holdfast_package to the newest package for this host. As text, 0.9.0 would follow 0.10.0.
+# Sets holdfast_package to this host's package of holdfast_version, or else to the newest one. As text,
+# 0.9.0 would follow 0.10.0.
 - name: Choose the package
   ansible.builtin.set_fact:
     holdfast_package: >-
@@ -9,11 +10,13 @@
     found: "{{ query('fileglob', holdfast_packages ~ '/' ~ pattern) }}"
     debian: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[ansible_architecture] }}"
     pattern: >-
-      {{ 'holdfast_*_' ~ debian ~ '.deb' if ansible_pkg_mgr == 'apt'
-      else 'holdfast-*.' ~ ansible_architecture ~ '.rpm' }}
+      {{ 'holdfast_' ~ (holdfast_version or '*') ~ '_' ~ debian ~ '.deb' if ansible_pkg_mgr == 'apt'
+      else 'holdfast-' ~ (holdfast_version or '*') ~ '-*.' ~ ansible_architecture ~ '.rpm' }}
 
 - name: Check that the package exists
   ansible.builtin.assert:
     that: holdfast_package | default('', true) | length > 0
-    fail_msg: "no package for this host in {{ holdfast_packages }}: run `make packages`"
+    fail_msg: >-
+      no package {{ 'of version ' ~ holdfast_version ~ ' ' if holdfast_version else '' }}for this host in
+      {{ holdfast_packages }}: run `make packages`
     quiet: true

@@ -13,10 +13,12 @@
 - name: Note whether the package is there
   ansible.builtin.set_fact:
     holdfast_is_copied: "{{ not (ansible_check_mode and holdfast_copy.changed) }}"
+    holdfast_is_pinned: "{{ holdfast_version | default('', true) | string | length > 0 }}"
 
 - name: Install the package with apt
   ansible.builtin.apt:
     deb: "/var/tmp/{{ holdfast_package | basename }}"
+    allow_downgrade: "{{ holdfast_is_pinned }}"
   throttle: 1
   when: holdfast_is_copied and ansible_pkg_mgr == 'apt'
 
@@ -24,17 +26,16 @@
   ansible.builtin.dnf:
     name: "/var/tmp/{{ holdfast_package | basename }}"
     disable_gpg_check: true
+    allow_downgrade: "{{ holdfast_is_pinned }}"
   throttle: 1
   when: holdfast_is_copied and ansible_pkg_mgr in ['dnf', 'dnf5']
 
 - name: Install the package with zypper
   ansible.builtin.command:
-    argv:
-      - zypper
-      - --non-interactive
-      - install
-      - --allow-unsigned-rpm
-      - "/var/tmp/{{ holdfast_package | basename }}"
+    argv: "{{ install + (['--oldpackage'] if holdfast_is_pinned else []) + [path] }}"
+  vars:
+    install: [zypper, --non-interactive, install, --allow-unsigned-rpm]
+    path: "/var/tmp/{{ holdfast_package | basename }}"
   register: holdfast_zypper
   changed_when: "'Nothing to do' not in holdfast_zypper.stdout"
   throttle: 1

@@ -1,0 +1,11 @@
+# The input of `holdfast reconcile host` and `holdfast reconcile cluster`.
+holdfast_host_variables:
+  initArgs: "{{ holdfast_init_args }}"
+  joinArgs: "{{ holdfast_join_args }}"
+  agent: "{{ holdfast_agent }}"
+holdfast_cluster_variables:
+  spec: "{{ holdfast_spec }}"
+  kubeconfig: "{{ holdfast_kubeconfig }}"
+  records: "{{ holdfast_records }}"
+
+holdfast_kubeconfig_args: "{{ ['--kubeconfig', holdfast_kubeconfig] if holdfast_kubeconfig else [] }}"
