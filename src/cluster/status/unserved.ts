@@ -17,7 +17,8 @@ import { holdings } from './service-holders.ts';
 export interface UnservedVips {
   /**
    * - `refused`: no holder, because the members that could hold it have a problem with its pool.
-   * - `unusable`: a retained address that is off its pool's network, or that a device uses.
+   * - `unusable`: a retained address that is off its pool's network, or that a device uses. Only
+   *   the first has a reason, because a holder defends its address against a device.
    * - `retained`: any other retained address. It does not fail, but its holder's report may be on
    *   the way, and only a list that is not empty is computed again without a change of the state.
    */
@@ -57,14 +58,17 @@ export function unservedVips(facts: UnservedFacts): UnservedVips[] {
       reports.of(member, term).map((it) => ({ ...it, id: member.id })),
     ),
   ];
-  const isUnusable = ({ address, pool }: Allocation): boolean =>
-    !state.spec.pools?.some((it) => it.name === pool && poolContains(it, address)) &&
-    findings.some(({ code, subject = '', message }) => {
-      if (subject === address)
-        return code === 'service-vip-conflict' || message.includes(nonMemberText);
+  const whyUnusable = ({ address, pool }: Allocation): string | null => {
+    if (state.spec.pools?.some((it) => it.name === pool && poolContains(it, address))) return null;
+    for (const { code, subject = '', message } of findings) {
+      const isDevice = code === 'service-vip-conflict' || message.includes(nonMemberText);
+      if (isDevice && subject === address) return '';
       const [subnet = '', name] = code === 'service-off-network' ? subject.split(' of ') : [];
-      return name === pool && poolContains({ addresses: [subnet] }, address);
-    });
+      if (name === pool && poolContains({ addresses: [subnet] }, address))
+        return `pool ${pool} has left ${subnet}`;
+    }
+    return null;
+  };
   const refusals = findings.filter(({ code }) => code === cannotHold);
   const whyUnheld = (vip: Allocation, reason: string): Omit<UnservedVips, 'addresses'> => {
     const all = refusals.filter(
@@ -79,7 +83,8 @@ export function unservedVips(facts: UnservedFacts): UnservedVips[] {
   };
   const faultOf = (vip: Allocation): Omit<UnservedVips, 'addresses'> | null => {
     const { state, reason, isMoving, risk } = holdingOf(vip);
-    if (vip.retainedFor && isUnusable(vip)) return { state: 'unusable', reason: '' };
+    const unusable = vip.retainedFor ? whyUnusable(vip) : null;
+    if (unusable !== null) return { state: 'unusable', reason: unusable };
     if (state === 'not-forwarded') return { state, reason };
     if (state === 'unknown' && risk) return { state: 'no-holder', reason };
     if (state === 'no-holder' && !isMoving) return whyUnheld(vip, reason);

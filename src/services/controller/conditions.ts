@@ -114,6 +114,7 @@ function announcementOf(address: string, { config, allocations, owners }: Holder
   const fault = faultAt(address, config);
   if (fault?.state === 'not-forwarded')
     return unmet(announced, 'NotForwarded', printable(fault.reason, MAX_MESSAGE_CHARS));
+  if (fault?.state === 'unusable') return unmet(announced, 'OffNetwork', fault.reason);
   const pool = config.pools.find(({ name }) => name === allocations.get(address)?.pool);
   return met(announced, 'Holder', [pool?.ecmp ? allMembers : nodeOf(holder, config)]);
 }

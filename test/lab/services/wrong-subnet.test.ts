@@ -16,6 +16,7 @@ import { must } from '../harness/shell.ts';
 import { Traffic } from '../harness/traffic.ts';
 
 const pools = '/apis/holdfast.io/v1/addresspools';
+const fixedPath = '/api/v1/namespaces/default/services/fixed';
 
 test('a range in the wrong subnet', async (t) => {
   await using lab = await createLab({ hosts: 3, ipv6: true });
@@ -98,8 +99,15 @@ test('a range in the wrong subnet', async (t) => {
       await has('moved', '10.78.0.240');
       await fromRouter('10.78.0.240');
       await untilFinding(lab.hosts, 'degraded', 'service-off-network', /10.77.0.245/);
+      const isShown = async (): Promise<boolean | undefined> => {
+        const { status } = await api.call<V1Service>('GET', fixedPath);
+        return status?.conditions?.some(
+          (it) => it.reason === 'OffNetwork' && it.status === 'False',
+        );
+      };
+      await until(isShown, { everyMs: 200, what: 'a false condition' });
       const spec = { loadBalancerIP: '10.78.0.245' };
-      await api.call('PATCH', '/api/v1/namespaces/default/services/fixed', { spec });
+      await api.call('PATCH', fixedPath, { spec });
       await fromRouter('10.78.0.245');
       await untilHealthy(lab.hosts);
     },

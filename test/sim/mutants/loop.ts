@@ -42,6 +42,18 @@ export const loop: readonly Mutant[] = [
     ],
   },
   {
+    name: "loop: no condition shows an address off its pool's network",
+    stands: 'a fault of 0.14.0',
+    by: within(500),
+    patches: [
+      {
+        file: 'src/services/controller/conditions.ts',
+        find: "fault?.state === 'unusable'",
+        replace: "fault?.state === 'retained'",
+      },
+    ],
+  },
+  {
     name: 'loop: a conflict on one VIP blocks the others',
     stands: 'a fault of 0.14.0',
     by: within(1_000),

@@ -56,6 +56,10 @@ test('true conditions name the pool and the Nodes, and false ones the reason', (
   assert.equal(text({ ...onA, [v6]: 'b' })[1], 'True Holder a.example,b');
   assert.equal(text({ [v4]: 'a' })[1], 'False NoHolder no holder');
   assert.equal(text(onA, { standingBy: [v6] })[1], 'False Standby another cluster');
+  const unusable = (reason: string): string | undefined =>
+    text(onA, { unserved: [{ state: 'unusable', reason, addresses: [v6] }] })[1];
+  assert.equal(unusable('it has left'), 'False OffNetwork it has left');
+  assert.equal(unusable(''), 'True Holder a.example');
   assert.equal(text(onA, { pools: [{ ...pool, ecmp: true }] })[1], 'True Holder (ECMP)');
   const problem = { reason: 'NoPool', message: 'no pool' } as const;
   assert.deepEqual(text({}, {}, { addresses: [], problem }), [

@@ -197,6 +197,8 @@ test('a Service that requests its old address keeps it, and the holder raises an
   site.apply({ p: on('eth0', range(lan)) }, pinned);
   assert.equal(site.apply({ p: on('eth1', range(dmz)) }, pinned), '10.0.0.10');
   assert.deepEqual(site.alarms, ['service-off-network']);
+  const reason = 'pool p has left 10.0.0.0/16';
+  assert.deepEqual(site.world.unserved, [{ state: 'unusable', reason, addresses: ['10.0.0.10'] }]);
   assert.equal(site.apply({ p: on('eth1', range(dmz)) }), '10.1.0.10');
 });
 
