@@ -4,6 +4,7 @@
  */
 import type { Millis } from '../../../src/base/clock.ts';
 import type { Part } from '../../lab/scenarios/soundness.ts';
+import type { Service } from './kubernetes.ts';
 import type { Machine } from './machine.ts';
 import {
   addressesOf,
@@ -35,7 +36,7 @@ export interface Client {
 
 export class Clients {
   /** By address, the last Service that had it in its status, and when. */
-  readonly lastUsers = new Map<string, { readonly name: string; readonly at: Millis }>();
+  readonly lastUsers = new Map<string, { readonly service: Service; readonly at: Millis }>();
   readonly #site: Site;
   readonly #steps: Steps;
   /** The control-plane VIPs that the cluster has served, and has had a quorum ever since. */
@@ -62,9 +63,9 @@ export class Clients {
   }
 
   /** Whether nothing else has or wants the address that the Service requests, if any. */
-  mayHaveAddress({ address, ...rest }: ServicePlan): boolean {
+  #mayHaveAddress(service: ServicePlan): boolean {
     const { kubernetes, network } = this.#site;
-    const key = keyOf({ address, ...rest });
+    const [key, { address }] = [keyOf(service), service];
     if (address === null || kubernetes.addressOf(key) === address) return true;
     const isRival = (it: ServicePlan): boolean =>
       keyOf(it) !== key && (it.address === address || kubernetes.addressOf(keyOf(it)) === address);
@@ -86,7 +87,8 @@ export class Clients {
     const { world, kubernetes, network, machines } = this.#site;
     const name = keyOf(service);
     const address = kubernetes.addressOf(name);
-    if (address !== undefined) this.lastUsers.set(address, { name, at: world.now });
+    const applied = kubernetes.services.get(name);
+    if (address && applied) this.lastUsers.set(address, { service: applied, at: world.now });
     const pods = machines.filter(
       (it) => service.pods.includes(it.name) && this.#isSound(it, 'pod'),
     );
@@ -95,7 +97,7 @@ export class Clients {
     );
     const pools = poolsFor(service, this.#steps.desired);
     const hasPlace = pools.every(({ subnet }) => candidates.some(({ plan }) => isOn(subnet, plan)));
-    const isValid = pools.length > 0 && this.mayHaveAddress(service);
+    const isValid = pools.length > 0 && this.#mayHaveAddress(service);
     const canBeServed = hasQuorum && isValid && hasPlace && pods.length > 0;
     const failure =
       address === undefined ? 'it has no address' : network.whyUnserved(address, true);

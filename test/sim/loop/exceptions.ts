@@ -1,12 +1,13 @@
 /**
  * Where a rule does not hold. Each exception needs a reason why MetalLB or keepalived would fail
- * that client too, or a price that the manual states. A run of many seeds counts them.
+ * that client too, or a price that the README states. A false alarm fails no client, and needs a
+ * reason why no member can know better. A run of many seeds counts the exceptions.
  */
 import type { Millis } from '../../../src/base/clock.ts';
 import type { Client, Clients } from './clients.ts';
 import type { Machine } from './machine.ts';
 import type { Rule, Violation } from './rules.ts';
-import { addressesOf, subnetOf } from './scenario.ts';
+import { addressesOf, keyOf, subnetOf } from './scenario.ts';
 import type { Site } from './site.ts';
 import type { Steps } from './steps.ts';
 
@@ -29,15 +30,16 @@ const CONFLICT_ALARM_MS: Millis = 60_000;
 
 export const exceptions: readonly Exception[] = [
   {
-    name: "A Service waits for a deleted Service's address",
+    name: 'A Service waits for the address of a deleted Service of another namespace',
     rules: ['served'],
-    reason: 'docs/reference/addresses.md states the reservation as a price',
+    reason: 'the README states the reservation as a price',
     isBrief: true,
-    applies: ({ client }, { world, clients }) => {
+    applies: ({ client }, { world, clients, kubernetes }) => {
       const last = clients.lastUsers.get(client?.service?.address ?? '');
-      return (
-        last !== undefined && last.name !== client?.name && world.now < last.at + RESERVATION_MS
-      );
+      if (last === undefined || world.now >= last.at + RESERVATION_MS) return false;
+      const { plan } = last.service;
+      const isDeleted = kubernetes.services.get(keyOf(plan)) !== last.service;
+      return isDeleted && plan.namespace !== client?.service?.namespace;
     },
   },
   {
@@ -62,7 +64,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A Service without a ready endpoint does not change the verdict',
     rules: ['verdict'],
-    reason: 'docs/reference/limits.md states it, and MetalLB reports nothing either',
+    reason: 'no load balancer can serve it, and MetalLB has no verdict',
     applies: ({ client }, { kubernetes }) =>
       client?.failure != null &&
       kubernetes.services.get(client.name)?.pods.every(({ isReady }) => !isReady) === true,
@@ -80,17 +82,21 @@ export const exceptions: readonly Exception[] = [
       ),
   },
   {
-    name: 'A holder that no member can reach still serves a VIP that counts as unserved',
+    name: 'A member that cannot reach a holder calls its VIP unserved',
     rules: ['verdict'],
-    reason: "docs/reference/limits.md states that `status` gives one member's view",
-    applies: ({ client }, situation) =>
-      client?.failure === null &&
-      holdersOf(client, situation).some(({ faults }) => faults.has('filtered-ports')),
+    reason: 'no client fails, and to that member the holder looks dead',
+    applies: ({ client, alarmedMember }, situation) => {
+      const member = situation.machines.find(({ name }) => name === alarmedMember);
+      if (member === undefined) return false;
+      const isReached = (it: Machine): boolean =>
+        it === member || situation.network.passes(member, it);
+      return !holdersOf(client, situation).some(isReached);
+    },
   },
   {
     name: 'An address conflict is still reported for a minute after the device has gone',
     rules: ['verdict'],
-    reason: 'no client fails, and no device says that it has left; keepalived reports nothing',
+    reason: 'no client fails, and a device that has left looks like one that is quiet',
     isBrief: true,
     applies: ({ client, message }, { world, steps }) =>
       client === undefined &&

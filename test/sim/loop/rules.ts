@@ -13,6 +13,8 @@ export interface Violation {
   readonly rule: Rule;
   readonly message: string;
   readonly client?: Client;
+  /** The member whose `status` calls a VIP unserved that is served. */
+  readonly alarmedMember?: string;
   /** For how long the rule's subject has been wrong since the last step began or ended. */
   readonly forMs: Millis;
 }
@@ -51,15 +53,17 @@ export function untruths(
   clients: readonly Client[],
 ): Wrong[] {
   const says = `${self.name} says ${verdict.toUpperCase()} (${findings.map((it) => it.code)})`;
-  const ofClients = clients.flatMap((client): Wrong[] => {
+  const isFalselyDown = verdict === 'down' && clients.every(({ failure }) => failure === null);
+  return clients.flatMap((client): Wrong[] => {
     const { name, address = name, failure } = client;
     const isAlarm = services?.vips.some(
       (it) => it.address === address && ['no-holder', 'not-forwarded'].includes(it.state),
     );
-    if (failure === null)
-      return isAlarm
-        ? [{ rule: 'verdict', client, message: `${name} is served, but ${says}` }]
-        : [];
+    if (failure === null) {
+      if (!isAlarm && !isFalselyDown) return [];
+      const message = `${name} is served, but ${says}`;
+      return [{ rule: 'verdict', client, message, alarmedMember: self.name }];
+    }
     const isNamed = findings.some(({ subject, message }) =>
       [name, address].some((it) => `${subject} ${message}`.includes(it)),
     );
@@ -68,8 +72,6 @@ export function untruths(
     if (isPending || (verdict !== 'healthy' && isNamed)) return [];
     return [{ rule: 'verdict', client, message: `${name}: ${failure}, but ${says}` }];
   });
-  const isFalseAlarm = verdict === 'down' && clients.every(({ failure }) => failure === null);
-  return isFalseAlarm ? [{ rule: 'verdict', message: `all are served, but ${says}` }] : ofClients;
 }
 
 /** Rule 3, once all faults have ended: nothing is reported if nothing is wrong. */
