@@ -221,6 +221,28 @@ test('while a bridged holder is silent, a verdict other than HEALTHY need not na
   }
 });
 
+test('a lost connection may hang on a bridged former holder that has no pod', () => {
+  excusesOnly(
+    {
+      rule: 12,
+      span: [5, 60],
+      state: bridged,
+      service: { policy: 'Cluster', pods: ['n2'] },
+      steps: [[fault('switched-off'), 'n2', 10, 40]],
+      holder: (at) => (at > 20 && at < 42 ? 'n3' : 'n2'),
+      details: { server: 'n2' },
+    },
+    {
+      'no bridge': { state: {} },
+      'a Local Service': { service: { pods: ['n2'] } },
+      'a client on a node': { client: onNode },
+      'the former holder has a pod': { service: { policy: 'Cluster' } },
+      'the VIP has not moved': { holder: () => 'n2' },
+      'the connection is not lost': { steps: [[fault('switched-off'), 'n1', 10, 40]] },
+    },
+  );
+});
+
 test('in a fault, a bridged holder may go on failing outside clients of a Cluster Service', () => {
   const steps: Timed[] = [[fault('stopped-agent'), 'n1', 5, null]];
   excusesOnly(

@@ -11,7 +11,7 @@ import {
 } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import { isOutside, type ServicePlan, type State, type Step, vipsOf } from '../scenario.ts';
-import { candidatesOf, faultsDuring } from '../soundness.ts';
+import { candidatesOf, faultsDuring, isBroken } from '../soundness.ts';
 import { type Exception, isProbed, plansOf, SAMPLE_AGE_MS } from './context.ts';
 
 /** The probe has compared all members by then. */
@@ -51,7 +51,29 @@ export const bridges: readonly Exception[] = [
       );
     },
   },
+  {
+    // MetalLB's clients lose such a connection too. It also ignores where a `Cluster` Service's
+    // pods run, so on a holder without the pod they get no reset, and no new connection either.
+    name: 'A lost connection hangs if it is passed on to a bridged former holder without a pod',
+    rules: [12],
+    limit:
+      'docs/reference/known-issues.md#some-connections-to-a-cluster-service-time-out-on-bridged-nics',
+    applies: (violation, history) =>
+      currentState(history).network === 'bridged-nics' && isLostBehindBridge(violation, history),
+  },
 ];
+
+/** Whether the connection's pod has failed, and a host without a pod has held the VIP. */
+function isLostBehindBridge(violation: Violation, history: History): boolean {
+  const { client, server, at } = violation;
+  if (client === undefined || !isOutside(client)) return false;
+  const fault = faultsDuring(history, violation).find((it) => isBroken('pod', server ?? '', [it]));
+  if (fault === undefined) return false;
+  const holders = [...holdersDuring(history, client.vip, { since: fault.from, at })];
+  return plansOf(violation, history).some(
+    ([{ policy, pods }]) => policy === 'Cluster' && holders.some((it) => !pods.includes(it)),
+  );
+}
 
 /**
  * A member may be DEGRADED because of the bridge, until the probe has shown for each `Cluster`
