@@ -83,7 +83,10 @@ export interface NodeAddresses {
   /** With `--mark-dead-pods`, the addresses of the node's pods, except {@link lastEndpoints}. */
   readonly pods: readonly string[];
   readonly hosts: readonly string[];
-  /** Set if one of `hosts` is among the {@link lastEndpoints}, as a `hostNetwork` pod can be. */
+  /**
+   * Set if all endpoints at `hosts` are {@link lastEndpoints}. All `hostNetwork` pods of a node
+   * share its addresses, so sparing one of them would leave the clients of the others hanging.
+   */
   readonly sparesHosts?: true;
   /**
    * The addresses whose open connections may be reset without `--mark-dead-pods`, because
@@ -127,9 +130,13 @@ export function endpointMap(input: MapInput): EndpointMap {
     admitted.has(it.key) ? routesOf(it, byService.get(it.key) ?? []) : [],
   );
   const pods = podsOf(slices, services, admitted).filter(({ address }) => !hosts.has(address));
-  const last = listsPods ? lastEndpoints(byService.values(), input.deadNodes ?? []) : [];
+  const last = new Set(listsPods ? lastEndpoints(byService.values(), input.deadNodes ?? []) : []);
   const spared = new Set(
-    last.flatMap(({ address, podId }) => (podId ? [address, podId] : address)),
+    [...last].flatMap(({ address, podId }) => (podId ? [address, podId] : address)),
+  );
+  const endpointsAt = Map.groupBy(
+    listsPods ? slices.flatMap((it) => it.endpoints).filter((it) => it.isReady) : [],
+    ({ address }) => hosts.get(address),
   );
   const isListed = ({ address, id }: Pod): boolean => !spared.has(address) && !spared.has(id);
   const podsOn = Map.groupBy(listsPods ? pods.filter(isListed) : [], ({ node }) => node);
@@ -141,7 +148,7 @@ export function endpointMap(input: MapInput): EndpointMap {
     node,
     pods: podsOn.get(node)?.map(({ address }) => address) ?? [],
     hosts: own.map(([address]) => address),
-    ...(own.some(([address]) => spared.has(address)) && { sparesHosts: true as const }),
+    ...(endpointsAt.get(node)?.every((it) => last.has(it)) && { sparesHosts: true as const }),
     withdrawn: input.withdrawn?.get(node),
     omitted: omitted.filter((it) => it.has(node)).length,
   }));

@@ -7,7 +7,7 @@ import { planDeadPods, summarizePodSlice } from '../../../src/services/controlle
 import { EndpointFeed } from '../../../src/services/controller/endpoint-feed.ts';
 import type { Change, ControllerConfig } from '../../../src/services/controller/protocol.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
-import { kubelets, pod, service, slice } from './endpoint-fixtures.ts';
+import { kubelets, mapOf, pod, service, slice } from './endpoint-fixtures.ts';
 
 /** Time also passes while the process waits for a CPU. */
 class StallingClock extends ManualClock {
@@ -93,4 +93,16 @@ test('with marks, the map lists for resets exactly the pods that are marked', as
     const marked = planDeadPods(new Set(confirmed), 5, summaries).pods.map(({ uid }) => uid);
     assert.deepEqual({ reset, marked }, { reset: expected, marked: expected });
   }
+});
+
+test("a hostNetwork pod that is a Service's last does not leave other clients hanging", () => {
+  const onHost = (at: number): ReturnType<typeof pod> => pod(at, { addresses: [`10.0.0.${at}`] });
+  const slices = [
+    slice('default/kubernetes', [onHost(1), onHost(2), onHost(3)]),
+    slice('operator', [onHost(3)]),
+    slice('db', [onHost(4)]),
+  ];
+  const { nodes } = decodeMap(mapOf([], slices));
+  const spared = nodes.filter((it) => it.sparesHosts).map(({ node }) => node);
+  assert.deepEqual(spared, ['n4']);
 });
