@@ -4,8 +4,8 @@
  * Suppose that a printer has been given the VIP's address. n1 sends a probe when it starts an
  * election, so that the printer's reply is there by the time n1 could claim. The printer's MAC
  * address belongs to no present or former member, so n1 raises an alarm. n1 then probes that VIP
- * every second, until the printer no longer replies. agent/claimants.ts decides whether the
- * conflict also keeps n1 from claiming the VIP.
+ * every second, until the printer has been silent for a few seconds. agent/claimants.ts decides
+ * whether the conflict also keeps n1 from claiming the VIP.
  *
  * A reply from a member is ignored. That member is the previous holder, and the lease already keeps
  * the two from overlapping.
@@ -23,6 +23,11 @@ import type { AnnounceLink, ProbeRequest, VipPlacement } from './ports.ts';
 const WAIT_MS: Millis = 250;
 /** The probe interval while a non-member replies. */
 const RETRY_MS: Millis = 1_000;
+/**
+ * A conflict ends after this long without a reply. The non-member may be another cluster's holder,
+ * which is silent during its failover. After a claim in that gap, both clusters would keep the VIP.
+ */
+const GONE_AFTER_MS: Millis = 5_000;
 
 export const PROBING = 'probing for address conflicts';
 
@@ -36,7 +41,7 @@ export interface ConflictProbeDeps {
   readonly linkLocalOf: (interfaceName: string) => string | undefined;
   /** MACs of present and former members. */
   readonly known: () => ReadonlySet<string>;
-  /** Whether a conflict would keep this host from claiming the VIP, for the log. */
+  /** Whether a conflict would keep this host from claiming the VIP. */
   readonly blocks: (address: string) => boolean;
   /** The current Raft term, for the log. */
   readonly term: () => number;
@@ -53,8 +58,8 @@ export interface ConflictProbeDeps {
  */
 export class ConflictProbe {
   readonly #deps: ConflictProbeDeps;
-  /** By VIP, the MAC of the non-member that uses it. Removed by a probe without such a reply. */
-  readonly #nonMembers = new Map<string, string>();
+  /** By VIP, the non-member that uses it, and the time of its last reply. */
+  readonly #nonMembers = new Map<string, { readonly mac: string; readonly at: Millis }>();
   /** The VIPs that are being probed, and whether the replies that came at once have been read. */
   readonly #probing = new Map<string, 'unread' | 'read'>();
   /** The next run, while a non-member replies. */
@@ -70,7 +75,7 @@ export class ConflictProbe {
   async run(vips: readonly VipPlacement[]): Promise<void> {
     if (this.#stopped) return;
     const due = vips.filter(({ address }) => !this.#probing.has(address));
-    await Promise.all(groupsOf(due).map((group) => this.#probeGroup(group)));
+    await Promise.all(this.#groupsOf(due).map((group) => this.#probeGroup(group)));
     if (this.#nonMembers.size === 0 || this.#stopped) return;
     this.#timer ??= this.#deps.clock.after(RETRY_MS, () => {
       this.#timer = null;
@@ -84,11 +89,13 @@ export class ConflictProbe {
   }
 
   /**
-   * Probes addresses that are no VIPs yet, and records nothing. Returns the non-members that reply
-   * for each. An address is left out if it could not be probed at once.
+   * Probes addresses that are no VIPs yet, and records nothing. Returns the MACs that reply for
+   * each. An address is left out if it could not be probed at once.
    */
   async ask(vips: readonly VipPlacement[]): Promise<ReadonlyMap<string, readonly string[]>> {
-    const groups = groupsOf(vips).map((group) => this.#send(group, { skipsExcess: true }));
+    const groups = this.#groupsOf(vips).map(({ name, addresses }) =>
+      this.#send({ name, addresses }, { skipsExcess: true }),
+    );
     return new Map((await Promise.all(groups)).flat());
   }
 
@@ -99,14 +106,14 @@ export class ConflictProbe {
 
   /** Why the address may belong to another device, or null. */
   doubt(address: string): string | null {
-    const mac = this.#nonMembers.get(address);
+    const mac = this.#nonMembers.get(address)?.mac;
     if (mac !== undefined) return `a non-member host, ${mac}, answers for ${address}`;
     return this.#probing.get(address) === 'unread' ? PROBING : null;
   }
 
   /** Warnings for `status`, including conflicts that do not block a claim. */
   alarms(): readonly Alarm<'vip-conflict'>[] {
-    return [...this.#nonMembers].map(([address, mac]) => ({
+    return [...this.#nonMembers].map(([address, { mac }]) => ({
       code: 'vip-conflict',
       subject: address,
       message: `${address} is also in use by ${mac}, which is not a member`,
@@ -138,68 +145,76 @@ export class ConflictProbe {
       if (!this.#nonMembers.has(address) && !this.#deps.known().has(mac))
         this.#record(address, mac);
     };
-    for (const [address, macs] of await this.#send(group, { onAnswer, onRepliesRead })) {
-      if (!macs.includes(this.#nonMembers.get(address) ?? '')) this.#record(address, macs[0]);
+    const answers = await this.#send(group, { onAnswer, onRepliesRead });
+    const known = this.#deps.known();
+    for (const [address, macs] of answers) {
+      const same = macs.find((mac) => mac === this.#nonMembers.get(address)?.mac);
+      const mac = [same, ...macs].find((it) => it !== undefined && !known.has(it));
+      if (mac === undefined) this.#noteSilence(address);
+      else this.#record(address, mac);
     }
     onRepliesRead();
     for (const address of group.addresses) this.#probing.delete(address);
   }
 
-  /** Resolves with each probed address, and the non-members that have replied for it. */
+  /** Resolves with each probed address, and the MACs that have replied for it. */
   async #send(
-    { name, isIpv6, addresses }: Group,
+    { name, ...question }: Group,
     options: Partial<ProbeRequest>,
-  ): Promise<[string, string[]][]> {
-    const { link, linkLocalOf, known, log } = this.#deps;
-    // A device replies to an IPv6 probe without a sender by multicast, and that reply would turn
-    // the VIP's clients to the device. With a sender, only this host gets the reply.
-    const source = isIpv6 ? linkLocalOf(name) : undefined;
-    const request = { addresses, waitMs: WAIT_MS, ...(source && { source }), ...options };
+  ): Promise<[string, readonly string[]][]> {
+    const { link, log } = this.#deps;
     try {
-      const answers = await link.probe(name, { ...request, urgency: 'claim' });
-      const members = known();
-      return [...answers].map(([address, macs]) => [
-        address,
-        macs.filter((it) => !members.has(it)),
-      ]);
+      const request = { ...question, ...options, waitMs: WAIT_MS, urgency: 'claim' } as const;
+      return [...(await link.probe(name, request))];
     } catch (error) {
       // A failed probe blocks nothing. The usual cause is a missing interface, and the choice of
       // interfaces already reports that and prevents the claim.
-      log.warn('vip.probe-failed', { addresses, why: describeError(error) });
+      log.warn('vip.probe-failed', { addresses: question.addresses, why: describeError(error) });
       return [];
     }
   }
 
-  /** @param mac the non-member that uses the VIP, or undefined if a whole probe has found none */
-  #record(address: string, mac: string | undefined): void {
-    const { log, term, onChange } = this.#deps;
+  /**
+   * A device replies to an IPv6 probe without a sender by multicast, which would turn a defended
+   * VIP's clients to the device. So that probe gets a sender. A probe that can block a claim has
+   * none, because a router that proxies NDP would take it for an ordinary request, and reply.
+   */
+  #groupsOf(vips: readonly VipPlacement[]): readonly Group[] {
+    const { blocks, linkLocalOf } = this.#deps;
+    return [...Map.groupBy(vips, (vip) => vip.interface)].flatMap(([name, onLink]) => {
+      const bySource = Map.groupBy(
+        onLink.map(({ address }) => address),
+        (address) => (address.includes(':') && !blocks(address) ? linkLocalOf(name) : undefined),
+      );
+      return [...bySource].map(([source, addresses]) => ({
+        name,
+        addresses,
+        ...(source && { source }),
+      }));
+    });
+  }
+
+  #record(address: string, mac: string): void {
+    const { clock, log, term, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
-    if (this.#stopped || mac === before) return;
-    if (mac === undefined) {
-      this.#nonMembers.delete(address);
-      log.info('vip.stranger-gone', { address, mac: before });
-    } else {
-      this.#nonMembers.set(address, mac);
-      this.#conflicts++;
-      const blocks = this.#deps.blocks(address);
-      const reason = blocks ? 'the address conflict blocks the claim' : 'the cluster keeps the VIP';
-      log.error('vip.stranger', { address, mac, blocks, term: term(), reason });
-    }
+    this.#nonMembers.set(address, { mac, at: clock.now() });
+    if (this.#stopped || mac === before?.mac) return;
+    this.#conflicts++;
+    const blocks = this.#deps.blocks(address);
+    const reason = blocks ? 'the address conflict blocks the claim' : 'the cluster keeps the VIP';
+    log.error('vip.stranger', { address, mac, blocks, term: term(), reason });
+    onChange();
+  }
+
+  #noteSilence(address: string): void {
+    const { clock, log, onChange } = this.#deps;
+    const before = this.#nonMembers.get(address);
+    if (this.#stopped || before === undefined || clock.now() - before.at < GONE_AFTER_MS) return;
+    this.#nonMembers.delete(address);
+    log.info('vip.stranger-gone', { address, mac: before.mac });
     onChange();
   }
 }
 
-/** The addresses of one IP family on the interface `name`. */
-interface Group {
-  readonly name: string;
-  readonly isIpv6: boolean;
-  readonly addresses: readonly string[];
-}
-
-function groupsOf(vips: readonly VipPlacement[]): readonly Group[] {
-  return [...Map.groupBy(vips, (vip) => vip.interface)].flatMap(([name, onLink]) => {
-    const all = onLink.map(({ address }) => address);
-    const byFamily = Map.groupBy(all, (address) => address.includes(':'));
-    return [...byFamily].map(([isIpv6, addresses]) => ({ name, isIpv6, addresses }));
-  });
-}
+/** The addresses that one probe asks for on the interface `name`. */
+type Group = { readonly name: string } & Pick<ProbeRequest, 'addresses' | 'source'>;

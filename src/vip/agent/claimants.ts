@@ -127,11 +127,13 @@ export class Claimants {
 
   /**
    * Probes addresses that are about to enter the spec, and returns those that a non-member uses.
-   * The others need no second probe before their first claim.
+   * The others need no second probe before their first claim. A former member counts as a
+   * non-member here, because it cannot be the previous holder of a new VIP.
    */
   async findUsed(vips: readonly VipPlacement[]): Promise<readonly Claim[]> {
     const used: Claim[] = [];
-    for (const [address, [mac]] of await this.#probe.ask(vips)) {
+    for (const [address, macs] of await this.#probe.ask(vips)) {
+      const mac = macs.find((it) => this.#memberOf(it) === null);
       if (mac === undefined) this.recent.note(address);
       else used.push({ address, mac });
     }

@@ -3,6 +3,8 @@
  * device, and n4 is a client of the VIPs.
  */
 import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
 import { cached, Dump } from '../harness/client-view.ts';
 import { until } from '../harness/clock.ts';
@@ -70,6 +72,27 @@ scenario('the VIPs fail over although a device has them, and status names it', a
 
   assert.doesNotMatch(dump.text, /> ff02::1: .*advertisement/, 'a probe has misled all clients');
 });
+
+scenario(
+  'the VIPs come back when all agents restart, although a device has them',
+  async (scene) => {
+    const { lab, observer, cluster } = scene;
+    await until(
+      () => cluster.hosts.every(({ dataDir }) => existsSync(join(dataDir, 'recent-vips'))),
+      {
+        what: 'the records',
+      },
+    );
+    await using _device = await deviceHas(scene, ...lab.vips);
+    const holder = await scene.holder();
+
+    await Promise.all(cluster.hosts.map((host) => host.killAgent()));
+    await Promise.all(cluster.hosts.filter((it) => it !== holder).map((host) => host.startAgent()));
+
+    for (const vip of lab.vips) await observer.waitForHolder(vip, (host) => host !== holder.name);
+    await holder.startAgent();
+  },
+);
 
 scenario('a second VIP that a device also has fails over too', async (scene) => {
   const { lab, observer } = scene;

@@ -14,11 +14,11 @@ const member = '02:00:00:00:00:02';
 function stage() {
   let answers: readonly string[] = [];
   let again: (() => void) | null = null;
-  const sources: (string | undefined)[] = [];
+  let now = 0;
   let changes = 0;
   const rivals = new ConflictProbe({
     clock: {
-      now: () => 0,
+      now: () => now,
       wallNow: () => 0,
       after: (_delay, callback) => {
         again = callback;
@@ -27,8 +27,7 @@ function stage() {
     },
     link: {
       send: () => ({ ok: true }),
-      probe: async (_name, { addresses, source, onAnswer }) => {
-        sources.push(source);
+      probe: async (_name, { addresses, onAnswer }) => {
         for (const address of addresses) for (const mac of answers) onAnswer?.(address, mac);
         return new Map(addresses.map((address) => [address, answers]));
       },
@@ -49,7 +48,6 @@ function stage() {
   };
   return {
     rivals,
-    sources,
     settle,
     changes: () => changes,
     answer: (...macs: string[]) => {
@@ -58,6 +56,7 @@ function stage() {
     again: async () => {
       const callback = again;
       again = null;
+      now += 5_000;
       callback?.();
       await settle();
       return callback !== null;
@@ -153,13 +152,5 @@ describe('ConflictProbe', () => {
 
     assert.equal(probe.doubt(vip.address), null);
     assert.equal(heard, 1);
-  });
-
-  it('probes IPv6 from the link-local address, so that no device replies to all hosts', async () => {
-    const { rivals, sources } = stage();
-
-    await rivals.run([vip, { address: 'fd00::100', interface: 'eth0' }]);
-
-    assert.deepEqual(sources, [undefined, 'fe80::1']);
   });
 });

@@ -9,12 +9,13 @@ import type { VipSpec } from '../../../src/cluster/spec/spec.ts';
 import { type ClusterState, emptyState } from '../../../src/cluster/state/state.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import { LocalVips } from '../../../src/vip/agent/local-vips.ts';
-import type { Claim } from '../../../src/vip/ports.ts';
+import type { Claim, Link } from '../../../src/vip/ports.ts';
 import { FakeClock } from '../../conformance/fakes.ts';
 import { checkInvariants } from '../../conformance/vip-invariants.ts';
 
 const [API, SECOND] = ['10.0.0.100', '10.0.0.101'];
-const [PRINTER, N2] = ['02:aa:00:00:00:01', '02:00:00:00:00:02'];
+const [PRINTER, N2, REMOVED] = ['02:aa:00:00:00:01', '02:00:00:00:00:02', '02:00:00:00:00:03'];
+const LINK_LOCAL = 'fe80::1';
 const MINUTE_MS = 60_000;
 
 const vip = (address: string, more: Partial<VipSpec> = {}): VipSpec => ({
@@ -24,10 +25,17 @@ const vip = (address: string, more: Partial<VipSpec> = {}): VipSpec => ({
   ...more,
 });
 
+const withLinkLocal = (link: Link): Link => ({
+  ...link,
+  addresses: [...link.addresses, { address: LINK_LOCAL, prefixLength: 64 }],
+});
+
 /** The member n1, on a link where a printer has the addresses in `printer`. */
 function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text: '' }) {
   const printer = new Set<string>();
+  const replier = { mac: PRINTER };
   const probed: string[] = [];
+  const senders = new Map<string, string | undefined>();
   const armed = new Set<string>();
   let hear = (_claim: Claim): void => undefined;
   let state = emptyState;
@@ -41,6 +49,7 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
     ...host,
     clock,
     log: silentLogger,
+    table: { ...host.table, links: () => host.table.links().map(withLinkLocal) },
     fence: { ...host.fence, arm: (places) => armed.add(places.map((it) => it.address).join()) },
     source: {
       ...host.source,
@@ -50,12 +59,13 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
     },
     link: {
       ...host.link,
-      async probe(_name, { addresses, onAnswer, onRepliesRead }) {
+      async probe(_name, { addresses, source, onAnswer, onRepliesRead }) {
         probed.push(...addresses);
+        for (const address of addresses) senders.set(address, source);
         await turn();
-        for (const address of addresses) if (printer.has(address)) onAnswer?.(address, PRINTER);
+        for (const address of addresses) if (printer.has(address)) onAnswer?.(address, replier.mac);
         onRepliesRead?.();
-        return new Map(addresses.map((it) => [it, printer.has(it) ? [PRINTER] : []]));
+        return new Map(addresses.map((it) => [it, printer.has(it) ? [replier.mac] : []]));
       },
     },
     recentFile: {
@@ -71,7 +81,13 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
   });
   const setSpec = (next: readonly VipSpec[]): void => {
     const members = [{ id: 'n2', name: 'n2', macs: [N2] }];
-    state = { ...emptyState, members, spec: { vips: next } } as unknown as ClusterState;
+    const removedMacs = [REMOVED];
+    state = {
+      ...emptyState,
+      members,
+      removedMacs,
+      spec: { vips: next },
+    } as unknown as ClusterState;
     decide();
   };
   checkInvariants(local, assert.fail);
@@ -80,7 +96,9 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
   return {
     local,
     printer,
+    replier,
     probed,
+    senders,
     armed,
     setSpec,
     hearsHolder: (address: string) => hear({ address, mac: N2 }),
@@ -95,6 +113,9 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
       clock.advance(ms);
       await turn();
       await turn();
+    },
+    async passSeconds(seconds: number) {
+      for (let passed = 0; passed < seconds; passed++) await this.pass(1_000);
     },
   };
 }
@@ -126,9 +147,48 @@ test('a VIP that was never held stays with the device in a failover, until that 
 
   n1.probed.length = 0;
   n1.printer.clear();
-  await n1.pass(1_000);
-  assert.deepEqual([n1.held(), n1.warnings(), n1.probed], [[API, SECOND], [], [API]]);
+  await n1.passSeconds(5);
+  assert.deepEqual([n1.held(), n1.warnings()], [[API, SECOND], []]);
+  assert.deepEqual(new Set(n1.probed), new Set([API]));
   assert.deepEqual([...n1.armed], [`${API},${SECOND}`], 'the fence never has to be rebuilt');
+});
+
+test("a VIP is not taken during another cluster's failover", async () => {
+  const n1 = member([vip(API)]);
+  n1.printer.add(API);
+  n1.wins();
+  await n1.passSeconds(10);
+
+  for (let failovers = 0; failovers < 3; failovers++) {
+    n1.printer.clear();
+    await n1.passSeconds(4);
+    n1.printer.add(API);
+    await n1.passSeconds(1);
+    assert.deepEqual(n1.held(), []);
+  }
+});
+
+test('an IPv6 probe has a sender only if the VIP is defended', async () => {
+  const [defended, unheld] = ['fd00::100', 'fd00::101'];
+  const n1 = member([API, defended, unheld].map((it) => vip(it, { interface: 'eth0' })));
+  for (const address of [API, defended]) n1.hearsHolder(address);
+
+  n1.wins();
+
+  const senders = [API, defended, unheld].map((it) => n1.senders.get(it));
+  assert.deepEqual(senders, [undefined, LINK_LOCAL, undefined]);
+});
+
+test("a former member's reply refuses a new VIP, and a member's reply does not", async () => {
+  for (const [mac, used] of [
+    [REMOVED, [{ address: API, mac: REMOVED }]],
+    [N2, []],
+  ] as const) {
+    const n1 = member([]);
+    n1.printer.add(API);
+    n1.replier.mac = mac;
+    assert.deepEqual(await n1.local.findUsed([vip(API)]), used);
+  }
 });
 
 test('with `yield`, a failover leaves the VIP to the device', async () => {
