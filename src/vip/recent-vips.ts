@@ -11,7 +11,7 @@
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 
 /** How long a VIP counts as recently held. That is long enough for most hosts to reboot. */
-const RECENT_MS: Millis = 300_000;
+export const RECENT_MS: Millis = 300_000;
 const SAVE_EVERY_MS: Millis = 30_000;
 /** A VIP that is not in the file yet is saved after this time, when its claim is over. */
 const SAVE_NEW_MS: Millis = 100;

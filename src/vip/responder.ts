@@ -151,6 +151,8 @@ export interface SoleRecord {
    * The sole VIPs that the previous agent has recorded, which its responder may still be serving.
    */
   left(): readonly string[];
+  /** When the list was last written, which a stopping agent does too. */
+  writtenWallMs?(): number | undefined;
 }
 
 /**

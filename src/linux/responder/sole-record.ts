@@ -5,6 +5,7 @@
  * those are.
  */
 
+import { statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeAtomically } from '../../base/atomic-file.ts';
@@ -45,6 +46,7 @@ export function soleRecord(dataDir: string): SoleRecord {
       const addresses = lines.flatMap((line) => canonicalIp(line) ?? []);
       return addresses.length > 0 && hasResponder() ? addresses : [];
     },
+    writtenWallMs: () => statSync(path, { throwIfNoEntry: false })?.mtimeMs,
   };
 }
 

@@ -8,10 +8,12 @@
  * is sent only if the link is quiet.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import { noServices, type ServiceState } from '../../cluster/state/services.ts';
+import { noServices } from '../../cluster/state/services.ts';
+import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import type { AnnounceLink, Link, Urgency } from '../../vip/ports.ts';
+import { RECENT_MS } from '../../vip/recent-vips.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
@@ -22,8 +24,10 @@ import { isRefused } from './vip-state.ts';
  * VIP without one, because waiting would lengthen a planned move.
  */
 const HANDED_OVER_MS: Millis = 10_000;
-/** A member that keeps a VIP for this long has claimed it. One that refuses it loses it sooner. */
-const CLAIMED_MS: Millis = 3_000;
+/** A running owner claims or refuses its VIP within this time. */
+const CLAIM_MS: Millis = 3_000;
+/** Under the usual ARP rate limit, each VIP can delay the probes of the others by this much. */
+const CLAIM_PER_VIP_MS: Millis = 250;
 
 interface ClaimProbesDeps {
   readonly clock: Clock;
@@ -36,26 +40,46 @@ interface ClaimProbesDeps {
 
 export class ClaimProbes {
   readonly #deps: ClaimProbesDeps;
-  /** The allocated VIPs that another member, or this host's previous agent, has served. */
-  readonly served: Set<string>;
-  #services = noServices;
+  /** By VIP, when another member or this host's previous agent was last known to serve it. */
+  readonly #servedAt: Map<string, Millis>;
+  #state = emptyState;
   /** Since when the assignments have been unchanged and current. Infinite without a grant. */
   #since = Number.POSITIVE_INFINITY;
 
   constructor(deps: ClaimProbesDeps) {
     this.#deps = deps;
-    this.served = new Set(deps.inherited);
+    this.#servedAt = new Map(deps.inherited?.map((vip) => [vip, deps.clock.now()]));
   }
 
-  follow(services: ServiceState, hasGrant: boolean): void {
-    const { clock, selfId } = this.#deps;
-    const before = this.#services.assignments;
-    if (clock.now() - this.#since >= CLAIMED_MS)
-      for (const [vip, it] of before) if (!it.revoked && it.owner !== selfId) this.served.add(vip);
-    for (const vip of this.served) if (!services.allocations.has(vip)) this.served.delete(vip);
-    const since = before === services.assignments ? this.#since : Number.POSITIVE_INFINITY;
-    this.#since = hasGrant ? Math.min(since, clock.now()) : Number.POSITIVE_INFINITY;
-    this.#services = services;
+  /** Whether a claim of the VIP is a failover, which a device's answer does not prevent. */
+  wasServed(address: string): boolean {
+    const at = this.#servedAt.get(address);
+    return at !== undefined && this.#deps.clock.now() - at < RECENT_MS;
+  }
+
+  follow(state: ClusterState, hasGrant: boolean): void {
+    const now = this.#deps.clock.now();
+    const { allocations, assignments } = state.services ?? noServices;
+    this.#noteServed(now);
+    for (const vip of this.#servedAt.keys()) if (!allocations.has(vip)) this.#servedAt.delete(vip);
+    if (!hasGrant) this.#since = Number.POSITIVE_INFINITY;
+    else if (assignments !== this.#state.services?.assignments) this.#since = now;
+    else this.#since = Math.min(this.#since, now);
+    this.#state = state;
+  }
+
+  /**
+   * An owner that is absent or refuses its VIP soon loses it, so a lasting assignment shows that
+   * the VIP is served. That is not so in a shared pool, where the other cluster may serve the VIP.
+   */
+  #noteServed(now: Millis): void {
+    const { spec, services: { allocations, assignments, grantMs } = noServices } = this.#state;
+    if (now - this.#since < grantMs + CLAIM_MS + assignments.size * CLAIM_PER_VIP_MS) return;
+    const shared = new Set(spec.pools?.filter((it) => it.shared).map(({ name }) => name));
+    for (const [vip, { owner, revoked }] of assignments) {
+      const isShared = shared.has(allocations.get(vip)?.pool ?? '');
+      if (!revoked && !isShared && owner !== this.#deps.selfId) this.#servedAt.set(vip, now);
+    }
   }
 
   /**
@@ -67,7 +91,7 @@ export class ClaimProbes {
     // An `adopted` VIP is one that this host takes over without a leader. adoption.ts has already
     // probed that VIP and got no answer, so no further probe is needed.
     if (entry.state?.basis === 'adopted') return true;
-    const [former] = this.#services.formerOwners?.get(entry.address) ?? [];
+    const [former] = this.#state.services?.formerOwners?.get(entry.address) ?? [];
     const sinceMs =
       this.#deps.clock.wallNow() - (former?.releasedWallMs ?? Number.NEGATIVE_INFINITY);
     if (Math.abs(sinceMs) > HANDED_OVER_MS) return this.send(entry, 'claim');

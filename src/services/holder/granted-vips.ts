@@ -22,7 +22,7 @@ import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { queueLater } from '../../base/slices.ts';
 import { MANY_SERVICE_VIPS } from '../../base/thresholds.ts';
-import { type Allocation, DEFAULT_GRANT_MS, noServices } from '../../cluster/state/services.ts';
+import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
@@ -91,7 +91,7 @@ export interface GrantedVipsDeps {
    * VIPs, and this agent's responder is not attached yet. See takeover.ts.
    */
   readonly isTakingOver?: () => boolean;
-  /** The sole VIPs that the previous agent has left. */
+  /** The sole VIPs that the previous agent has left recently. */
   readonly inherited?: readonly string[];
   /**
    * Whether this host's kube-proxy, or its replacement, can forward a VIP's traffic to the pods.
@@ -215,7 +215,7 @@ export class GrantedVips {
       responder: { claims: () => this.#takeClaims() },
       shared,
       entries: this.#entries,
-      served: this.#probes.served,
+      wasServed: (address) => this.#probes.wasServed(address),
       defend: (address) => this.controller.defend(address),
       block: (address, reason) => this.#block(address, reason),
       standBy: (entry) => this.#on(entry, 'other-cluster'),
@@ -240,7 +240,7 @@ export class GrantedVips {
     const keptPools = new Set(pools?.map(({ name }) => name));
     this.#keptPools = keptPools;
     this.#grantMs = state.services?.grantMs ?? DEFAULT_GRANT_MS;
-    this.#probes.follow(state.services ?? noServices, hasGrant);
+    this.#probes.follow(state, hasGrant);
     const assigned = new Set(vips.map(({ address }) => address));
     const holderOf = soleHolders(state);
     this.#isSole = (vip) => holderOf(vip) === selfId;

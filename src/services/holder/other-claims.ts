@@ -7,7 +7,7 @@
  *   that n1 now has its grant back. n1 first sets up a *handover*, which forwards the connections
  *   that began on n2 to n2. Then n1 *defends* the VIP by announcing it, and n2 gives the VIP up.
  * - A host of the other cluster, in a pool that two clusters share. shared-claim.ts decides.
- * - Any other device. If the cluster has not served the VIP yet, this host refuses it. Otherwise it
+ * - Any other device. This host refuses the VIP, unless the cluster has served it recently. Then it
  *   defends the VIP and raises an alarm, even in a failover, where all members would refuse alike.
  */
 
@@ -41,7 +41,7 @@ interface OtherClaimsDeps {
   readonly responder: Pick<Responder, 'claims'>;
   readonly handover: Pick<ConnectionHandover, 'displace' | 'isReady'>;
   readonly entries: Pick<VipEntries, 'get' | 'all'>;
-  readonly served: ReadonlySet<string>;
+  readonly wasServed: (address: string) => boolean;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
   readonly defend: (address: string) => void;
   /** Refuses the VIP for a while, so that the leader tries another member. */
@@ -64,7 +64,7 @@ export class OtherClaims {
 
   /** Handles the claims that the kernel has recorded since the last call. */
   read(places: Pick<PoolInterfaces, 'ownMacs' | 'isMember'>): void {
-    const { clock, responder, handover, entries, served, shared, defend, block } = this.#deps;
+    const { clock, responder, handover, entries, wasServed, shared, defend, block } = this.#deps;
     for (const { address, mac } of responder.claims()) {
       const entry = entries.get(address);
       if (entry === undefined || entry.isRouted || places.ownMacs.has(mac)) continue;
@@ -77,7 +77,7 @@ export class OtherClaims {
         else entry.defer(clock.now());
       } else if (claim !== undefined) {
         this.#hearOtherCluster(entry, claim, mac);
-      } else if (!isHeld(entry) && !served.has(address)) {
+      } else if (!isHeld(entry) && !wasServed(address)) {
         block(address, `${nonMemberText}, ${mac}, answers for ${address}`);
       } else if (entry.conflict === null || clock.now() - entry.conflict.at >= DEFEND_EVERY_MS) {
         // Keep the VIP. If this host gave way, any device could take a Service down with one frame.

@@ -19,6 +19,7 @@ import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
+import { RECENT_MS } from '../../vip/recent-vips.ts';
 import type { ResponderHost } from '../../vip/responder.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 
@@ -96,7 +97,7 @@ export function needsEbpf(error: unknown): string {
  *   stops too, the next one can therefore take over in the same way.
  */
 export class Takeover {
-  /** The sole VIPs that the previous agent has left. Set by {@link start}, and never cleared. */
+  /** The sole VIPs that the previous agent has left, unless long ago. Set by {@link start}. */
   inherited: readonly string[] = [];
   readonly #deps: TakeoverDeps;
   /** Replaced at each change of the phase. */
@@ -111,10 +112,12 @@ export class Takeover {
   }
 
   start(): void {
-    const { responders } = this.#deps;
+    const { clock, responders } = this.#deps;
     this.#try(() => {
-      this.inherited = responders?.soleRecord?.left() ?? [];
-      this.#state = { phase: 'waiting', left: this.inherited };
+      const left = responders?.soleRecord?.left() ?? [];
+      const ageMs = clock.wallNow() - (responders?.soleRecord?.writtenWallMs?.() ?? 0);
+      if (Math.abs(ageMs) < RECENT_MS) this.inherited = left;
+      this.#state = { phase: 'waiting', left };
       if (responders?.marker?.isLeftSpreading() === true) this.#waitForMoves();
       else this.#replace();
     });

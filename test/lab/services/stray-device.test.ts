@@ -24,7 +24,7 @@ test('a Service VIP fails over although a device has its address', async () => {
   const cluster = await formSeeded(lab, seed, lab.hosts.slice(1, 3));
   await untilAnswered(lab, [vip], /^n1$/);
   // The members take a VIP for served once it has stayed with its holder for a few seconds.
-  await sleep(4_000);
+  await sleep(6_500);
   await device.exec(['nft', 'flush ruleset']);
   await device.exec(['ip', 'address', 'add', `${vip}/32`, 'dev', 'eth0']);
   await untilAnswered(lab, [vip], /^(n1\+n4|n4\+n1)$/);

@@ -197,7 +197,7 @@ export class SegmentCluster {
   readonly hosts: readonly SegmentHost[];
   readonly #segment: Segment;
   readonly #options: ClusterOptions;
-  readonly #base: ClusterState;
+  #base: ClusterState;
   readonly #allocations: ReadonlyMap<string, Allocation>;
   readonly #owners = new Map<string, SegmentHost>();
   readonly #formerOwners = new Map<string, { id: string; releasedWallMs: number }[]>();
@@ -294,13 +294,21 @@ export class SegmentCluster {
     host.agent = agent;
   }
 
-  /** A planned move between running agents, whose clocks may be ahead of the leader's. */
-  move(vip: string, to: SegmentHost, aheadMs: Millis = 0): void {
+  /** A planned move to a running agent or to none. Its clock may be ahead of the leader's. */
+  move(vip: string, to: SegmentHost | null, aheadMs: Millis = 0): void {
     const id = this.#owners.get(vip)?.id ?? '';
     const releasedWallMs = revocationTime(this.#segment.clock.wallNow() - aheadMs, [false]);
     const former = { id, releasedWallMs };
     this.#formerOwners.set(vip, [former, ...(this.#formerOwners.get(vip) ?? [])]);
-    this.#owners.set(vip, to);
+    if (to === null) this.#owners.delete(vip);
+    else this.#owners.set(vip, to);
+    this.#publish();
+  }
+
+  stopSharing(): void {
+    const { spec } = this.#base;
+    const pools = spec.pools?.map(({ shared: _, ...pool }) => pool) ?? [];
+    this.#base = { ...this.#base, spec: { ...spec, pools } };
     this.#publish();
   }
 

@@ -32,6 +32,7 @@ class Fixture {
   /** The one that is attached. */
   responder: FakeResponder | null = null;
   recorded: readonly string[] = [];
+  recordedWallMs = 0;
   isAnsweredElsewhere = false;
   onSend: () => void = () => undefined;
   holder = this.start();
@@ -69,7 +70,9 @@ class Fixture {
           soleRecord: {
             set: async (all) => {
               this.recorded = all;
+              this.recordedWallMs = this.clock.wallNow();
             },
+            writtenWallMs: () => this.recordedWallMs,
             left: () => this.recorded,
           },
         },
@@ -224,14 +227,26 @@ test('an agent that stops in any phase of its takeover leaves the VIP to the nex
   assert.deepEqual([it.responder === previous, it.answered()], [false, [SOLE]]);
 });
 
-test('a device that has its address does not keep the next agent from claiming it', async () => {
+/** Starts the next agent after `stopMs`, beside a device that has the sole VIP's address. */
+async function besideDevice(stopMs: number): Promise<Fixture> {
   const it = await holding();
   await it.holder.stop();
+  it.clock.advance(stopMs);
   it.isAnsweredElsewhere = true;
   it.start();
   await it.run(1_000, false);
   it.onSend = () => it.responder?.hear({ address: SOLE, mac: '02:00:00:00:00:99' }, it.clock.now());
   await it.run(1_000, true);
+  return it;
+}
+
+test('a device that has its address does not keep the next agent from claiming it', async () => {
+  const it = await besideDevice(2_000);
   assert.deepEqual([it.holder.stateOf(SOLE), it.holder.refusals()], ['held', []]);
   assert.ok(it.holder.alarms().some(({ code }) => code === 'service-vip-conflict'));
+});
+
+test('after a long stop, the next agent leaves the address to the device', async () => {
+  const it = await besideDevice(3_600_000);
+  assert.ok(it.holder.refusals().includes(SOLE));
 });

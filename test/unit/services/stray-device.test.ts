@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { linesOf } from '../cluster/alarm-lines.ts';
-import { Segment, SegmentHost } from './segment.ts';
+import { type ClusterOptions, Segment, SegmentHost } from './segment.ts';
 
 const vip = '10.0.1.1';
 
-function begin() {
+function begin(options: Partial<ClusterOptions> = {}) {
   const segment = new Segment();
-  const cluster = segment.addCluster(3, { vips: [vip] });
+  const cluster = segment.addCluster(3, { vips: [vip], ...options });
   const [first, second] = cluster.hosts;
   assert.ok(first && second);
   const device = Object.assign(new SegmentHost(9), { address: vip });
@@ -47,6 +47,47 @@ test('assignments from before a long stop do not count as served', async () => {
   for (const host of cluster.hosts) host.hasGrant = true;
   await segment.run(1_000);
   cluster.failOver(first);
+  await segment.run(5_000);
+  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
+});
+
+test('a VIP that has had no holder for long is left to the device', async () => {
+  const { segment, cluster, first, second, plugIn } = begin();
+  await segment.run(5_000);
+  cluster.kill(first);
+  cluster.move(vip, null);
+  segment.clock.advance(6 * 60_000);
+  plugIn();
+  cluster.move(vip, second);
+  await segment.run(1_000);
+  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
+});
+
+test("a pool that is no longer shared leaves its VIP to the other cluster's holder", async () => {
+  const segment = new Segment();
+  const primary = segment.addCluster(1, { vips: [vip], pool: { shared: 'primary' } });
+  const standby = segment.addCluster(3, { vips: [vip], pool: { shared: 'standby' } });
+  await segment.run(10_000);
+  assert.deepEqual(segment.holders(vip), primary.hosts);
+
+  standby.stopSharing();
+  for (const host of standby.hosts) {
+    standby.move(vip, host);
+    await segment.run(1_000);
+    assert.deepEqual(segment.holders(vip), primary.hosts);
+  }
+});
+
+test('a VIP whose probe waits for the ARP rate limit does not count as served', async () => {
+  const others = Array.from({ length: 60 }, (_, at) => `10.0.2.${at + 1}`);
+  const { segment, cluster, first, second, plugIn } = begin({
+    vips: [...others, vip],
+    arpRateLimit: 15,
+  });
+  plugIn();
+  await segment.until(() => first.agent?.refusals().includes(vip) === true, 60_000);
+  assert.deepEqual(first.agent?.refusals(), [vip]);
+  cluster.move(vip, second);
   await segment.run(5_000);
   assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
 });
