@@ -22,7 +22,7 @@ import {
 } from './deps.ts';
 import { returnToKubernetes } from './kubernetes/conclude.ts';
 import { returnRouted } from './kubernetes/routed-rollback.ts';
-import { joined, only, without } from './spec-edits.ts';
+import { only, putBack, without } from './spec-edits.ts';
 
 /**
  * How long to wait for the old tool to take the VIP. It is enough for a keepalived with long
@@ -105,7 +105,7 @@ async function returnHere(
     const [former] = removed;
     if (former === undefined) throw error;
     printLine('the old tool has not taken over, so Holdfast keeps the VIP …');
-    await applyEditBy(agent, { yes: true }, (spec) => joined(spec, former, null));
+    await putBack(agent, former);
     await waitForHolder(deps, vips);
     standIn.close();
     await contest.begin();

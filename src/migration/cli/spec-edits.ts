@@ -1,6 +1,9 @@
 /** Adds the migrated VIPs to a spec, and removes them. */
 
+import { nowhere } from '../../base/interface-selector.ts';
+import { applyEditBy } from '../../cli-common/spec-change.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
+import type { MigrationDeps } from './deps.ts';
 import { parked, withRouting } from './kubernetes/pool-edits.ts';
 
 /**
@@ -25,6 +28,15 @@ export function joined(spec: Spec, planned: Spec, link: string | null): Spec {
       ),
     ],
   };
+}
+
+/**
+ * Puts VIPs back after a failed rollback. They get the placeholder interface first, as in a
+ * migration, because the leader refuses any other new VIP that some host answers for.
+ */
+export async function putBack(agent: MigrationDeps['agent'], former: Spec): Promise<void> {
+  for (const link of [nowhere, null])
+    await applyEditBy(agent, { yes: true }, (spec) => joined(spec, former, link));
 }
 
 export function without(spec: Spec, vips: ReadonlySet<string>): Spec {

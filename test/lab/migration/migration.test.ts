@@ -8,6 +8,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
+import { statusOf } from '../harness/agent-view.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
@@ -183,6 +184,21 @@ test('a host wins the election of a keepalived elsewhere', async (context) => {
       // By descending priority: when one keepalived preempts another, both answer for a moment.
       for (const host of lab.hosts) await move.rollback(host);
     });
+  });
+});
+
+test('a failed rollback leaves the VIP with Holdfast although a device has it', async (context) => {
+  await play(async (lab) => {
+    const move = await fromKeepalived(context, lab, { prefix: '', election: 'unicast' });
+    const [first, ...others] = move.holderLast().toReversed() as [Host, ...Host[]];
+    for (const host of [first, ...others]) await move.run(host);
+    await lab.client.exec(['ip', 'address', 'add', `${lab.vip}/24`, 'dev', 'eth0']);
+
+    const outcome = await first.cli(['migrate', 'rollback', '--start', 'false']);
+
+    assert.equal(outcome.code, 1);
+    const { vips, frontends } = await statusOf(first);
+    assert.deepEqual([vips[0]?.heldHere, frontends.length], [true, 1], failure(outcome));
   });
 });
 

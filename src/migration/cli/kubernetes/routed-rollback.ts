@@ -9,7 +9,7 @@ import type { MigrationRecord } from '../../record.ts';
 import { openContest } from '../contest.ts';
 import { type MigrationDeps, refusal, serve, waitUntil } from '../deps.ts';
 import { probePort } from '../port-probe.ts';
-import { joined, only, without } from '../spec-edits.ts';
+import { only, putBack, without } from '../spec-edits.ts';
 import { withoutIdleRouting } from './pool-edits.ts';
 import { currentSpec } from './service-takeover.ts';
 
@@ -56,7 +56,7 @@ export async function returnRouted(
     });
   } catch (error) {
     printLine('the old tool has not taken over, so Holdfast keeps the VIP …');
-    await applyEditBy(agent, { yes: true }, (spec) => joined(spec, former, null));
+    await putBack(agent, former);
     await contest.leave();
     throw error;
   }
