@@ -40,7 +40,8 @@ export interface CopyCheckDeps {
    * leader has not reached yet.
    */
   readonly state: ClusterState | null;
-  readonly macs: HostMacs;
+  /** Read anew in each round, because the interface with the known MAC may be created late. */
+  readonly macs: () => HostMacs;
   /** This host's addresses, without VIPs. */
   readonly addresses: ReadonlySet<string>;
   readonly dataDir: string;
@@ -60,14 +61,18 @@ export interface CopyCheckDeps {
 export async function refuseCopies(deps: CopyCheckDeps): Promise<void> {
   const { clock, log, nodeId, state, dataDir } = deps;
   const self = state === null ? undefined : memberById(state, nodeId);
-  if (state === null || self === undefined || isSameMachine(self, deps.macs)) {
+  if (state === null || self === undefined || isSameMachine(self, deps.macs())) {
     noteAside(dataDir, null);
     return;
   }
   if (asideReason(dataDir) !== null) await sleep(clock, NEXT_START_MS);
   const beganAt = clock.now();
   let loggedAt = Number.NEGATIVE_INFINITY;
-  while (!consumeMoveMarker(dataDir)) {
+  while (!isSameMachine(self, deps.macs())) {
+    if (consumeMoveMarker(dataDir)) {
+      log.warn('agent.moved', { member: self.name, from: self.macs.join() });
+      break;
+    }
     const finding = await findOther(deps, state, self, clock.now() - beganAt);
     if (finding !== null) throw await copied(deps, state, self, finding);
     const waits = unconfirmedMove(self, dataDir);
@@ -78,7 +83,6 @@ export async function refuseCopies(deps: CopyCheckDeps): Promise<void> {
     }
     await sleep(clock, RETRY_MS);
   }
-  log.warn('agent.moved', { member: self.name, from: self.macs.join() });
   noteAside(dataDir, null);
 }
 

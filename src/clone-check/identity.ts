@@ -34,15 +34,15 @@ export interface IdentityDeps {
 export async function checkIdentity(deps: IdentityDeps): Promise<void> {
   const { clock, log, config, paths, keys, storage } = deps;
   const state = storedState(storage);
-  const table = createAddressTable(clock);
-  const links = table.links();
-  table.close();
+  using table = createAddressTable(clock);
   const vips = new Set(state?.spec.vips.map(({ address }) => address));
-  const own = links.flatMap((link) =>
-    link.addresses
-      .filter(({ address }) => !vips.has(address))
-      .map(({ address }) => [address, link.name] as const),
-  );
+  const own = table
+    .links()
+    .flatMap((link) =>
+      link.addresses
+        .filter(({ address }) => !vips.has(address))
+        .map(({ address }) => [address, link.name] as const),
+    );
   const tls = new NodeTls({
     clusterId: config.cluster.id,
     nodeId: config.node.id,
@@ -57,7 +57,7 @@ export async function checkIdentity(deps: IdentityDeps): Promise<void> {
     nodeId: config.node.id,
     dataDir: paths.dataDir,
     suffix: paths.given === null ? '' : ` --data-dir ${paths.dataDir}`,
-    macs: hostMacs(links),
+    macs: () => hostMacs(table.links()),
     addresses: new Set(own.map(([address]) => address)),
     connect: (peer, copy) => memberClient({ tls, clock, peer, copy, onTimeAlarm: () => undefined }),
     async claimants(address) {
