@@ -204,6 +204,23 @@ groups:
           runbook: >-
             `holdfast status` shows which, and why.
 
+      # Each pool has its own alert, so that one for a single Service can be silenced alone.
+      - alert: HoldfastPoolFull
+        expr: |
+          max by (job, cluster, pool) (
+            holdfast_pool_allocated_addresses >= holdfast_pool_addresses
+              and on (job, instance) holdfast_findings{code="pool-exhausted"}
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The pool {{ $labels.pool }} has no free address
+          manual: docs/reference/findings.md#pool-exhausted
+          runbook: >-
+            `holdfast service list` shows who uses its addresses. Enlarge the pool, or silence
+            this alert for it if it is meant to be full.
+
       - alert: HoldfastResourceRefused
         expr: |
           max by (job, cluster) (
@@ -333,7 +350,8 @@ groups:
           max by (job, cluster, code) (
             holdfast_findings{
               severity!~"degraded|down",
-              code!~"certificate-expiring|no-spare-voter|recovery-possible|service-pending|speakers-unreachable",
+              code!~"certificate-expiring|no-spare-voter|pool-exhausted",
+              code!~"recovery-possible|service-pending|speakers-unreachable",
               code!~"first-api-server|no-pool|nothing-served|other-load-balancer|too-few-voters"
             }
           ) > 0

@@ -437,8 +437,6 @@ tests:
         values: 1x20
       - series: holdfast_findings{job="holdfast", instance="n1", code="speaker-token-expiring", severity="advice"}
         values: 1x20
-      - series: holdfast_findings{job="holdfast", instance="n1", code="pool-exhausted", severity="advice"}
-        values: 1x20
       - series: holdfast_findings{job="holdfast", instance="n1", code="of-a-newer-version", severity="advice"}
         values: 1x20
       - series: holdfast_findings{job="holdfast", instance="n1", code="too-few-voters", severity="advice"}
@@ -457,7 +455,32 @@ tests:
             value: 1
           - labels: '{alertname="HoldfastAdvice", code="speaker-token-expiring"}'
             value: 1
-          - labels: '{alertname="HoldfastAdvice", code="pool-exhausted"}'
-            value: 1
           - labels: '{alertname="HoldfastAdvice", code="of-a-newer-version"}'
+            value: 1
+
+  - name: a pool that is always full does not hide another one that fills up
+    interval: 1m
+    input_series:
+      - series: holdfast_findings{job="holdfast", instance="n1", code="pool-exhausted", severity="advice"}
+        values: 1x40
+      - series: holdfast_pool_addresses{job="holdfast", instance="n1", pool="ingress"}
+        values: 1x40
+      - series: holdfast_pool_allocated_addresses{job="holdfast", instance="n1", pool="ingress"}
+        values: 1x40
+      - series: holdfast_pool_addresses{job="holdfast", instance="n1", pool="main"}
+        values: 8x40
+      - series: holdfast_pool_allocated_addresses{job="holdfast", instance="n1", pool="main"}
+        values: 7x19 8x20
+    promql_expr_test:
+      - expr: count by (alertname, pool) (ALERTS{alertstate="firing"})
+        eval_time: 34m
+        exp_samples:
+          - labels: '{alertname="HoldfastPoolFull", pool="ingress"}'
+            value: 1
+      - expr: count by (alertname, pool) (ALERTS{alertstate="firing"})
+        eval_time: 36m
+        exp_samples:
+          - labels: '{alertname="HoldfastPoolFull", pool="ingress"}'
+            value: 1
+          - labels: '{alertname="HoldfastPoolFull", pool="main"}'
             value: 1

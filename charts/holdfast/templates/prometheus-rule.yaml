@@ -111,6 +111,15 @@ spec:
             summary: "At least one Service cannot get an address"
             manual: "docs/reference/findings.md#service-pending"
             runbook: "`holdfast status` shows which, and why."
+        - alert: HoldfastPoolFull
+          expr: "max by (job, cluster, pool) (\n  holdfast_pool_allocated_addresses >= holdfast_pool_addresses\n    and on (job, instance) holdfast_findings{code=\"pool-exhausted\"}\n)\n"
+          for: "15m"
+          labels:
+            severity: warning
+          annotations:
+            summary: "The pool {{ "{{" }} $labels.pool }} has no free address"
+            manual: "docs/reference/findings.md#pool-exhausted"
+            runbook: "`holdfast service list` shows who uses its addresses. Enlarge the pool, or silence this alert for it if it is meant to be full."
         - alert: HoldfastResourceRefused
           expr: "max by (job, cluster) (\n  holdfast_resources_refused > 0 and on (job, instance) holdfast_has_leader == 1\n)\n"
           for: "10m"
@@ -193,7 +202,7 @@ spec:
             manual: "docs/reference/findings.md#{{ "{{" }} $labels.code }}"
             runbook: "Run `holdfast status` on the reporting host for the details and the remedy."
         - alert: HoldfastAdvice
-          expr: "max by (job, cluster, code) (\n  holdfast_findings{\n    severity!~\"degraded|down\",\n    code!~\"certificate-expiring|no-spare-voter|recovery-possible|service-pending|speakers-unreachable\",\n    code!~\"first-api-server|no-pool|nothing-served|other-load-balancer|too-few-voters\"\n  }\n) > 0\n"
+          expr: "max by (job, cluster, code) (\n  holdfast_findings{\n    severity!~\"degraded|down\",\n    code!~\"certificate-expiring|no-spare-voter|pool-exhausted\",\n    code!~\"recovery-possible|service-pending|speakers-unreachable\",\n    code!~\"first-api-server|no-pool|nothing-served|other-load-balancer|too-few-voters\"\n  }\n) > 0\n"
           for: "15m"
           labels:
             severity: warning

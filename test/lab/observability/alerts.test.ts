@@ -98,6 +98,15 @@ scenario('a full disk has no alert of its own, and fires the general one', async
   assert.deepEqual((await traffic.stop()).failures, []);
 });
 
+scenario("the workers' token expires soon, while the verdict is HEALTHY", async (scene) => {
+  const holder = await scene.holder();
+  const { id } = (await holder.json(['token', 'create', '--local', '--ttl', '72h'])) as { id: string };
+  await prometheus.fires('HoldfastAdvice');
+  assert.equal((await prometheus.query('ALERTS{code="worker-token-expiring"}')).length, 1);
+  await holder.must(['token', 'revoke', id]);
+  await prometheus.fires();
+});
+
 scenario('one host is off, within the failure tolerance', async (scene) => {
   const { name } = await another('learner', scene);
   await scene.lab.switch.unplug(name);
