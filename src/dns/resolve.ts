@@ -101,6 +101,9 @@ function furtherBackends(
   const endpoints = new Set(resolved.map(({ address, port }) => hostPort(address, port)));
   const further: BackendDuty[] = [];
   for (const backend of declared) {
+    // The mode `direct` works only on the VIP's link. The address of a server's second NIC would
+    // pass the routed health check, and its clients would get no reply.
+    if (backend.mode === 'direct') continue;
     for (const address of otherIpsOf(backend.address)) {
       if (resolved.length + further.length >= MAX_STATIC_BACKENDS) return further;
       const endpoint = hostPort(address, backend.port);

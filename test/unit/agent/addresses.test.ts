@@ -86,7 +86,12 @@ test('a name stands for a routable address of the VIP’s family, never for a VI
 });
 
 /** The backends for these hosts on port 80, if every name has `records`. n1.test is a member. */
-function backendsOf(hosts: readonly string[], records: readonly string[], type = 'tcp'): string[] {
+function backendsOf(
+  hosts: readonly string[],
+  records: readonly string[],
+  type = 'tcp',
+  mode = 'masquerade',
+): string[] {
   const [first = null, ...others] = usableAddresses(records, ['10.0.0.100']);
   const isName = (host: string): boolean => host.endsWith('.test');
   const resolve = frontendResolver(
@@ -94,7 +99,7 @@ function backendsOf(hosts: readonly string[], records: readonly string[], type =
     (host) => (isName(host) ? first : host),
     (host) => (isName(host) ? others : []),
   );
-  const backends = hosts.map((address) => ({ name: `${address}:80`, address, port: 80 }));
+  const backends = hosts.map((address) => ({ name: `${address}:80`, address, port: 80, mode }));
   const duty: unknown = { backends, healthCheck: { type }, relay: { problem: 'none' } };
   return resolve(duty as FrontendDuty).backends.map(({ name, address }) => `${name} ${address}`);
 }
@@ -117,6 +122,11 @@ test('a member, and a backend without a health check, have only one address', ()
   const records = ['10.0.0.1', '10.0.0.2'];
   assert.deepEqual(backendsOf(['n1.test'], records), ['n1.test:80 10.0.0.1']);
   assert.deepEqual(backendsOf(['web.test'], records, 'none'), ['web.test:80 10.0.0.1']);
+});
+
+test("a direct backend has one address, because another one may be off the VIP's link", () => {
+  const records = ['10.0.0.1', '192.168.9.1'];
+  assert.deepEqual(backendsOf(['web.test'], records, 'tcp', 'direct'), ['web.test:80 10.0.0.1']);
 });
 
 test('workers learn each address of a name, with its own health', () => {
