@@ -19,6 +19,7 @@ import { untilHealthy, untilServedBy, untilStatus, untilWarning } from '../harne
 import { must } from '../harness/shell.ts';
 import { changeSpec } from '../harness/spec.ts';
 import { Traffic } from '../harness/traffic.ts';
+import { WorkerHost } from '../harness/worker-host.ts';
 
 const names = ['n1', 'n2', 'n3'];
 let lab: Lab;
@@ -109,6 +110,23 @@ test('each address of a name gets clients, and one that is down gets none', asyn
   await servers[3]?.setMode('refuse');
   await servedBy([...names, 'n5']);
   await untilWarning(n1, /backend api\.lab\.test:6443 of \S+ is down/);
+  dns.set('api.lab.test', n5);
+  await untilHealthy(cluster.hosts);
+  await servers[3]?.setMode('ok');
+});
+
+test('a worker learns each address of a name, and outlives the first', async () => {
+  const [n4, n5] = [lab.host('n4').address, lab.host('n5').address];
+  const { token } = (await n1.json(['token', 'create', '--local'])) as { token: string };
+  const trust = ['--token', token, '--ca-hash', cluster.init.caHash];
+  await lab.client.must(['local', 'join', n1.address, ...trust]);
+  await using worker = new WorkerHost(lab.client);
+  await worker.start();
+
+  dns.set('api.lab.test', n4, n5);
+  await servedBy([...names, 'n4', 'n5'], '127.0.0.1');
+  await servers[3]?.setMode('refuse');
+  await servedBy([...names, 'n5'], '127.0.0.1');
   dns.set('api.lab.test', n5);
   await untilHealthy(cluster.hosts);
   await servers[3]?.setMode('ok');

@@ -100,7 +100,9 @@ scenario('a full disk has no alert of its own, and fires the general one', async
 
 scenario("the workers' token expires soon, while the verdict is HEALTHY", async (scene) => {
   const holder = await scene.holder();
-  const { id } = (await holder.json(['token', 'create', '--local', '--ttl', '72h'])) as { id: string };
+  const { id } = (await holder.json(['token', 'create', '--local', '--ttl', '72h'])) as {
+    id: string;
+  };
   await prometheus.fires('HoldfastAdvice');
   assert.equal((await prometheus.query('ALERTS{code="worker-token-expiring"}')).length, 1);
   await holder.must(['token', 'revoke', id]);

@@ -7,6 +7,7 @@ import { createCa, type KeyPair } from '../../unit/lb/api-certificates.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
+import { endpoint } from '../harness/endpoints.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { untilHealthy, untilWarning } from '../harness/service.ts';
@@ -77,6 +78,8 @@ test('a certificate that expires soon is a warning', async () => {
   await untilClientGets('n1,n2,n3');
   await untilHealthy(lab.hosts);
   await untilWarning(lab.host('n1'), /^the certificate of the API server n3 expires at/);
+  const { body } = await endpoint(lab.host('n1'), '/metrics');
+  assert.match(body, /^holdfast_findings\{code="api-certificate-expiring"/m);
 });
 
 test('if all have expired, none is taken out, and every member names the VIP', async () => {
