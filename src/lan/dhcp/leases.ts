@@ -180,10 +180,11 @@ export class Leases {
     this.#bind(entry, reply, sentAt);
   }
 
-  /** A lease ends if a server on the pool's new link makes offers, but does not renew it. */
+  /** A lease ends if a server on the pool's new link does not renew it, and offers another. */
   #renew(entry: Entry, client: Client): Promise<Reply> {
     return client.renew(entry.lease).catch(async (error: unknown) => {
-      if (entry.hasMoved && (await client.discover('', () => null)))
+      const { address } = entry.lease;
+      if (entry.hasMoved && (await client.discover(address, () => null)).address !== address)
         entry.lease = { ...entry.lease, isBound: false };
       throw error;
     });

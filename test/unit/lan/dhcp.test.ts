@@ -137,6 +137,19 @@ test("on a pool's new interface, a lease ends only if another network answers", 
   }
 });
 
+test("on a pool's new interface, a lease outlasts a server that misses the renewal", async () => {
+  const fixture = new Fixture(web);
+  fixture.server.seconds = 250;
+  await fixture.run(1);
+  fixture.script = Array.from({ length: 7 }, () => null);
+  fixture.config.wanted = { leases: [{ ...web, interface: 'eth1' }], mappings: [] };
+  for (let second = 0; second < 30; second++) {
+    await fixture.run(1);
+    assert.deepEqual(fixture.bound, ['10.0.0.50']);
+  }
+  assert.deepEqual(fixture.sent.slice(-2), [discover, request]);
+});
+
 test('a NAK to an INIT-REBOOT request ends the lease only if it is repeated', async () => {
   const lostRebindings = [null, null, nak];
   for (const [script, bound] of [
