@@ -196,7 +196,7 @@ service-pending: >-
 service-address-reserved: >-
   Yes. The address is not served meanwhile, but the [wait](addresses.md#remembered-addresses) ends by itself.
 service-off-network: >-
-  No, unless it clears within seconds, or a router still brings the old network to the pool's link. See [Delete a pool](../guides/pools.md#delete-a-pool).
+  No, unless it clears within seconds, or clients still reach the address, as through a router. See [Delete a pool](../guides/pools.md#delete-a-pool).
 service-address-lost: >-
   No. Clients that use the Service's former address no longer reach it.
 service-no-holder: >-

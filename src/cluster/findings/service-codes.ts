@@ -58,7 +58,7 @@ export const serviceCodes = {
     meaning:
       'A pool has moved to another network, and a Service still has an address of the old one.',
     remedy: anywhere(
-      "undo the pool's edit, or let the Service have one of the pool's new addresses",
+      "undo the pool's edit, or request a new address, or renumber with `holdfast pool release`",
     ),
   },
   'service-address-reserved': {

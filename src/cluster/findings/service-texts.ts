@@ -17,6 +17,3 @@ export function closedPortsText(ranges: string): string {
 export function podRangeSubject({ address, pool }: Pick<Allocation, 'address' | 'pool'>): string {
   return `IPv${ipFamily(address)} of ${pool}`;
 }
-
-/** Begins the reason why a member refuses a VIP that a device uses. The leader looks for it. */
-export const nonMemberText = 'a non-member host';

@@ -237,7 +237,8 @@ export interface ServicesStatus {
     readonly remedy?: string;
   }[];
   /**
-   * Services that cannot get their first address. This field and the next two are absent if empty.
+   * Services that cannot get their first or requested address. This field and the next two are
+   * absent if empty.
    */
   readonly pending?: FindingList;
   /** Services that had an address, and cannot get one now. */

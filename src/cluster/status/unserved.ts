@@ -4,7 +4,6 @@
  */
 import type { Alarm } from '../../base/alarm.ts';
 import { noSubnetText } from '../../base/interface-selector.ts';
-import { nonMemberText } from '../findings/service-texts.ts';
 import { poolContains } from '../spec/pools.ts';
 import { type Allocation, isEligible, noServices } from '../state/services.ts';
 import { vipsWithServices } from '../state/vip-services.ts';
@@ -17,8 +16,7 @@ import { holdings } from './service-holders.ts';
 export interface UnservedVips {
   /**
    * - `refused`: no holder, because the members that could hold it have a problem with its pool.
-   * - `unusable`: a retained address that is off its pool's network, or that a device uses. Only
-   *   the first has a reason, because a holder defends its address against a device.
+   * - `unusable`: a retained address that is off its pool's network.
    * - `retained`: any other retained address. It does not fail, but its holder's report may be on
    *   the way, and only a list that is not empty is computed again without a change of the state.
    */
@@ -60,9 +58,7 @@ export function unservedVips(facts: UnservedFacts): UnservedVips[] {
   ];
   const whyUnusable = ({ address, pool }: Allocation): string | null => {
     if (state.spec.pools?.some((it) => it.name === pool && poolContains(it, address))) return null;
-    for (const { code, subject = '', message } of findings) {
-      const isDevice = code === 'service-vip-conflict' || message.includes(nonMemberText);
-      if (isDevice && subject === address) return '';
+    for (const { code, subject = '' } of findings) {
       const [subnet = '', name] = code === 'service-off-network' ? subject.split(' of ') : [];
       if (name === pool && poolContains({ addresses: [subnet] }, address))
         return `pool ${pool} has left ${subnet}`;

@@ -1,7 +1,13 @@
 /** The alarms that `status` shows about the Service VIPs that this host holds. Pure. */
 import type { Alarm } from '../../base/alarm.ts';
+import { ipFamily } from '../../base/ip.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
-import { poolContains, poolOverlapsSubnet, subnetOf } from '../../cluster/spec/pools.ts';
+import {
+  firstAddresses,
+  poolContains,
+  poolOverlapsSubnet,
+  subnetOf,
+} from '../../cluster/spec/pools.ts';
 import type { PoolSpec } from '../../cluster/spec/spec.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { isNear } from '../../vip/interface-choice.ts';
@@ -69,8 +75,9 @@ function linkAlarms({ state, places, held }: AlarmFacts): readonly HolderAlarm[]
 /**
  * Suppose that a pool moves from eth0 to eth1, and gets a range of eth1's subnet. Its Services
  * retain their addresses, which this host now announces on eth1, where no client asks for them. A
- * router may still bring them to that link, so the host goes on holding them. This alarm makes the
- * controller renumber the Services that accept another address (cluster/status/unserved.ts).
+ * router may still bring them to that link, so the host goes on holding them. If the alarm's
+ * subject names the subnet, the controller renumbers the Services that accept another address
+ * (cluster/status/unserved.ts). Otherwise the operator must decide.
  */
 function offNetworkAlarms({ state, places, held }: AlarmFacts): readonly HolderAlarm[] {
   const alarms = new Map<string, HolderAlarm>();
@@ -82,11 +89,26 @@ function offNetworkAlarms({ state, places, held }: AlarmFacts): readonly HolderA
     // The pool's own range or gateway shows that the pool is still on that subnet.
     const addresses = [...pool.addresses, ...gatewaysOf(pool).map((it) => it.address)];
     if (poolOverlapsSubnet({ addresses }, subnet) || isAnswered(address, pool, places)) continue;
-    const subject = `${subnet} of ${pool.name}`;
+    const subject = isStranded(address, pool, places) ? `${subnet} of ${pool.name}` : pool.name;
     const message = `pool ${pool.name} has left ${subnet}, so clients may not reach ${address}`;
     alarms.set(subject, { code: 'service-off-network', subject, message });
   }
   return [...alarms.values()].slice(0, MAX_ALARMS);
+}
+
+/**
+ * Whether the pool's link is known not to be where the address belongs: the address is in another
+ * link's subnet, or the pool's ranges are in the subnets of its link or gateway. If a pool relies
+ * on routers or on a link without addresses, its old range may work, and its new one be the slip.
+ */
+function isStranded(address: string, pool: PoolSpec, places: PoolInterfaces): boolean {
+  if (pool.announce !== undefined) return false;
+  if (places.links.some((it) => it.mac !== null && isNear(address, it))) return true;
+  const addresses = gatewaysOf(pool).map((it) => subnetAround(it.address, pool, places));
+  const isOnLink = (it: string): boolean =>
+    isAnswered(it, pool, places) || poolContains({ addresses }, it);
+  const ranges = firstAddresses(pool).filter((it) => ipFamily(it) === ipFamily(address));
+  return ranges.length > 0 && ranges.every(isOnLink);
 }
 
 /**

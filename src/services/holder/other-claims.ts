@@ -13,7 +13,6 @@
 
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import { nonMemberText } from '../../cluster/findings/service-texts.ts';
 import type { Responder } from '../../vip/responder.ts';
 import type { ConnectionHandover } from './handover.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
@@ -78,7 +77,7 @@ export class OtherClaims {
       } else if (claim !== undefined) {
         this.#hearOtherCluster(entry, claim, mac);
       } else if (!isHeld(entry) && !wasServed(address)) {
-        block(address, `${nonMemberText}, ${mac}, answers for ${address}`);
+        block(address, `a non-member host, ${mac}, answers for ${address}`);
       } else if (entry.conflict === null || clock.now() - entry.conflict.at >= DEFEND_EVERY_MS) {
         // Keep the VIP. If this host gave way, any device could take a Service down with one frame.
         entry.conflict = { mac, at: clock.now() };

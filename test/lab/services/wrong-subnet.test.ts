@@ -113,6 +113,22 @@ test('a range in the wrong subnet', async (t) => {
     },
   );
 
+  await t.test('a slip in a subnet that is routed to the link renumbers nothing', async () => {
+    const address = '10.80.0.10';
+    await must(['ip', '-n', router.namespace, 'route', 'add', '10.80.0.0/24', 'dev', 'second']);
+    await create('routed', `${address}-10.80.0.19`, { interface: 'eth1' });
+    await fromRouter(address);
+    await edit('routed', '10.81.0.10-10.81.0.19');
+    await untilFinding(lab.hosts, 'degraded', 'service-off-network', /10.80.0.10/);
+    await api.createService('routed-2', {}, { 'holdfast/pool': 'routed' });
+    await has('routed-2', '10.81.0.10');
+    await fromRouter(address);
+    assert.equal(await addressOf('routed'), address);
+    await n1.must(['pool', 'release', address, '--yes']);
+    await has('routed', '10.81.0.11');
+    await untilHealthy(lab.hosts);
+  });
+
   await t.test('a link that is briefly down renumbers no retained address', async () => {
     await create('flaps', '10.78.0.220-10.78.0.229', { interface: 'eth1' });
     await fromRouter('10.78.0.220');

@@ -59,7 +59,6 @@ test('true conditions name the pool and the Nodes, and false ones the reason', (
   const unusable = (reason: string): string | undefined =>
     text(onA, { unserved: [{ state: 'unusable', reason, addresses: [v6] }] })[1];
   assert.equal(unusable('it has left'), 'False OffNetwork it has left');
-  assert.equal(unusable(''), 'True Holder a.example');
   assert.equal(text(onA, { pools: [{ ...pool, ecmp: true }] })[1], 'True Holder (ECMP)');
   const problem = { reason: 'NoPool', message: 'no pool' } as const;
   assert.deepEqual(text({}, {}, { addresses: [], problem }), [

@@ -95,14 +95,16 @@ const renumbering: Readonly<Record<string, Edit>> = {
   'a corrected slip, with no interface': [bySubnet(range(far)), bySubnet(range(dmz))],
   'a corrected slip, with route:auto': [on('route:auto', range(far)), on('route:auto', range(dmz))],
   "a corrected slip into another link's subnet": [on('eth1', range(lan)), on('eth1', range(dmz))],
-  'a corrected slip on a link without addresses': [on('eth2', range(far)), on('eth2', range(dmz))],
+  "a corrected slip in a gateway's subnet": [
+    { ...on('eth2', range(far)), gateway: ['10.1.0.254'] },
+    { ...on('eth2', range(dmz)), gateway: ['10.1.0.254'] },
+  ],
   'a move to another link': [on('eth0', range(lan)), on('eth1', range(dmz))],
   'a move to a link without addresses': [bySubnet(range(lan)), on('eth2', range(dmz))],
   'a move to other links': [
     on('eth0', range(lan)),
     { interfaces: ['eth1', 'eth2'], addresses: [range(dmz)] },
   ],
-  'a move from ARP to ECMP': [bySubnet(range(lan)), { ...routed(range(dmz)), ecmp: true }],
   'a move from routes to ARP': [routed(range(far)), on('eth1', range(dmz))],
 };
 for (const [name, [before, after]] of Object.entries(renumbering)) {
@@ -147,6 +149,42 @@ for (const [name, [before, after]] of Object.entries(retaining)) {
   });
 }
 
+/** The host's own subnets do not show whether clients reach the old range, or the new one. */
+const doubtful: Readonly<Record<string, Edit>> = {
+  'a slip in a subnet that is routed to the link': [
+    on('eth0', range(far)),
+    on('eth0', range(other)),
+  ],
+  'a slip on a link without addresses': [on('eth2', range(far)), on('eth2', range(dmz))],
+  'the removal of one of two routed subnets': [
+    on('route:auto', range(far), range(other), range(lan)),
+    on('route:auto', range(other), range(lan)),
+  ],
+  'the removal of a routed IPv4 subnet beside an IPv6 range': [
+    on('eth0', range(far), range('fd00::')),
+    on('eth0', range('fd00::')),
+  ],
+  "another ECMP range, after one in the hosts' subnet": [
+    { ...routed(range(lan)), ecmp: true },
+    { ...routed(range(far)), ecmp: true },
+  ],
+};
+for (const [name, [before, after]] of Object.entries(doubtful)) {
+  test(`${name} is an alarm, and renumbers nothing`, () => {
+    const site = new Site();
+    const first = site.apply({ p: before });
+    assert.equal(site.apply({ p: after, spare: bySubnet(range('10.0.9.')) }), first);
+    assert.deepEqual(site.alarms, ['service-off-network']);
+  });
+}
+
+test('a holder that lacks its address for a while renumbers nothing', () => {
+  const site = new Site();
+  site.apply({ p: on('eth1', range(dmz)) });
+  site.links = [eth0, { ...eth1, addresses: [] }];
+  assert.equal(site.apply({ p: on('eth1', range(far)) }), '10.1.0.10');
+});
+
 test('a link that is down and has lost its addresses renumbers nothing', () => {
   for (const pool of [bySubnet, (it: string) => on('eth1', it)]) {
     const site = new Site();
@@ -168,15 +206,14 @@ test("a deleted pool's slip is left, unless a silent member may have its link", 
   assert.equal(site.apply({ q: bySubnet(range(dmz)) }), '10.1.0.10');
 });
 
-test("a device's address is left once it is removed from the pool, and not before", () => {
+test('a device that claims a retained address renumbers nothing', () => {
   for (const isHeld of [true, false]) {
     const site = new Site();
     const spare = bySubnet(range(lan));
     site.apply({ p: bySubnet(range(dmz)) });
     site.device = { address: '10.1.0.10', isHeld };
     assert.equal(site.apply({ p: bySubnet(range(dmz)), spare }), '10.1.0.10');
-    assert.equal(site.apply({ spare }), '10.1.0.10');
-    assert.equal(site.apply({ p: bySubnet(range(dmz, 11)) }), '10.1.0.11');
+    assert.equal(site.apply({ p: bySubnet(range(dmz, 11)) }), '10.1.0.10');
   }
 });
 
