@@ -88,6 +88,7 @@ export function generate(random: Prng): Scenario {
     desired: first,
     steps: steps.map((it) => ({ ...it, waitMs: isLong() ? LONG_WAIT_MS : pick(random, WAITS_MS) })),
     quietMs: isLong() ? LONG_WAIT_MS : 4_000,
+    takenVip: random() < 0.1 ? first.vips.at(-1) : undefined,
   };
 }
 

@@ -85,6 +85,11 @@ class Run {
     const { world, machines, kubernetes, steps } = this.#situation;
     world.note('ADMIN', describeDesired(steps.desired));
     kubernetes.commit(steps.desired);
+    const { takenVip } = this.#scenario;
+    if (takenVip !== undefined) {
+      world.note('ADMIN', `stray-device ${takenVip}`);
+      steps.begin({ kind: 'stray-device', target: takenVip, lastsSteps: Infinity });
+    }
     for (const { host } of machines) host.start();
     this.#tick();
     await this.#wait(1_000);

@@ -90,6 +90,8 @@ export interface Scenario {
   readonly steps: readonly Step[];
   /** For how long nothing may move at the end. */
   readonly quietMs: Millis;
+  /** A control-plane VIP that a device has taken while the cluster was switched off. */
+  readonly takenVip: string | undefined;
 }
 
 export function keyOf({ namespace, name }: ServicePlan): string {
