@@ -9,11 +9,11 @@ import { links, writeEveryTable } from './every-table.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 const { PATH } = process.env;
-/** From the source, so that a new table cannot be left out. */
+/** From the source, so that a new table cannot be left out. An `OLD_TABLE` is only ever removed. */
 const tableNames = new Set([
   'holdfast',
   ...readSources(['src/linux']).flatMap(({ text }) =>
-    [...text.matchAll(/TABLE = \W(?:\$\{TABLE\}|(?:\w+ )?holdfast)(_\w+)/g)].map(
+    [...text.matchAll(/(?<!OLD_)TABLE = \W(?:\$\{TABLE\}|(?:\w+ )?holdfast)(_\w+)/g)].map(
       ([, suffix]) => `holdfast${suffix}`,
     ),
   ),
