@@ -49,6 +49,5 @@ export function requireCapabilities(): void {
     code: 'capability-missing',
     message: `the agent has insufficient privileges: it lacks ${missing.join(', ')}`,
     hint: 'start it as root, or with the packaged systemd unit',
-    facts: { missing },
   });
 }

@@ -16,5 +16,5 @@ export const agentHints = {
 /** The refusal of a command that needs the agent of the data directory `dir` to be stopped. */
 export function agentRunning(dir: string): OperatingError {
   const message = `an agent runs on ${dir}`;
-  return new OperatingError({ code: 'agent-running', message, ...agentHints.stop, facts: { dir } });
+  return new OperatingError({ code: 'agent-running', message, ...agentHints.stop });
 }

@@ -1,6 +1,6 @@
 /**
  * Operating errors: failures that are not bugs. Each states what happened, why, and what to do
- * next, and carries machine-readable facts.
+ * next.
  */
 
 export interface OperatingErrorInit {
@@ -12,7 +12,7 @@ export interface OperatingErrorInit {
   readonly hint?: string;
   /** Replaces `hint` where the agent runs in a pod. */
   readonly podHint?: string;
-  /** The facts of this failure, by name. */
+  /** Details that a caller acts on, such as the leader to which it can send the request. */
   readonly facts?: Readonly<Record<string, unknown>>;
   readonly cause?: unknown;
 }

@@ -33,7 +33,6 @@ async function readFile(path: string, maxBytes: number): Promise<Uint8Array> {
       code: 'file-unreadable',
       message: `${path} cannot be read: ${why}`,
       hint: 'use another path, or - for standard input',
-      facts: { path },
       cause: error,
     });
   }

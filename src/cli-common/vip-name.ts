@@ -24,7 +24,6 @@ export async function resolveVipName(name: string): Promise<string[]> {
       code: 'vip-unresolved',
       message: `the VIP name ${name} ${why}`,
       hint: `check \`getent ahosts ${name}\`, or give an IP address`,
-      facts: { name },
     });
   const { lookup } = await import('node:dns/promises');
   const answers = await lookup(name, { all: true, order: 'ipv4first' }).catch((error: unknown) => {

@@ -27,7 +27,7 @@ export async function connectAgent(
   return patiently(clock, {
     connect: () => connectAdmin({ socketPath: paths.socket, clock, statusTimeoutMs }),
     async isStarting() {
-      if (isMissing(paths.config) && isMissing(paths.raft)) throw noCluster(paths);
+      if (isMissing(paths.config) && isMissing(paths.raft)) throw noCluster();
       const { isNamespaceLocked } = await import('../linux/process/netns-lock.ts');
       return isNamespaceLocked();
     },
@@ -64,11 +64,11 @@ function isMissing(path: string): boolean {
   }
 }
 
-function noCluster(paths: Paths): OperatingError {
+function noCluster(): OperatingError {
   return new OperatingError({
     code: 'agent-down',
     message: 'this host has no cluster yet',
     hint: 'run `holdfast init` on the first host, or `holdfast join` on the others',
-    facts: { dir: paths.dataDir, isBare: true },
+    facts: { isBare: true },
   });
 }

@@ -55,7 +55,6 @@ function refuseOffline({ members }: CaStatus): void {
     hint:
       'remove a lost or stolen host with `holdfast member remove`, or it can fetch the new key; ' +
       'for a host that will return, use --allow-offline',
-    facts: { members: names },
   });
 }
 

@@ -89,7 +89,6 @@ function refuseExcess(text: string, name: string): void {
       code: 'spec-too-large',
       message: `${name} has ${count} entries with ${key}:, and a spec has ${limit}`,
       hint: 'nothing was changed; check that it is the right file',
-      facts: { key, count, most },
     });
   }
 }

@@ -166,7 +166,6 @@ async function copied(
       `this host is a copy of ${self.name}, which runs at ${where}: it is excluded ` +
       'from the cluster',
     hint: `to make it a separate member, run \`${reset}\` and rejoin`,
-    facts: { member: self.name, where },
   });
   noteAside(deps.dataDir, error.line);
   deps.log.error('agent.copy', { why: error.line });

@@ -67,7 +67,6 @@ export class DuplicateWatch {
         code: 'node-copied',
         message: `another host runs as ${self.name}, and the leader is connected to that host`,
         hint: 'if the disk of this host is a copy, run `holdfast reset --yes` and rejoin',
-        facts: { member: self.name, address: self.address },
       }),
     );
   }

@@ -2,7 +2,6 @@
 import { OperatingError } from '../base/errors.ts';
 import type { NodeId } from '../raft/types.ts';
 import type { Command } from './state/command.ts';
-import { commandFormat } from './state/command-format.ts';
 import { type ClusterState, memberById } from './state/state.ts';
 
 /** `facts.leader` is `{ id, name, address }`, or null if no leader is known. */
@@ -31,7 +30,6 @@ export function noQuorum(timeoutMs: number): OperatingError {
     code: 'no-quorum',
     message: `the quorum did not answer within ${timeoutMs / 1000} s; the change may still happen`,
     hint: 'see `holdfast status`: more than half of the voters must run and reach each other',
-    facts: { timeoutMs },
   });
 }
 
@@ -44,7 +42,6 @@ export function wouldLoseQuorum(
     code: 'would-lose-quorum',
     message: `without ${name} the cluster would lose quorum and the VIP: ${absences.join(', ')}`,
     hint,
-    facts: { name },
   });
 }
 
@@ -62,7 +59,6 @@ export function transferRefused(reason: string): OperatingError {
     code: 'transfer-refused',
     message: `leadership was not transferred: ${reason}`,
     hint: 'see `holdfast status` for which voters are up and eligible',
-    facts: { reason },
   });
 }
 
@@ -75,6 +71,5 @@ export function versionTooLow(command: Command, version: number): OperatingError
     code: 'version-too-low',
     message: `${command.type} needs a newer version on every member (the oldest is at ${version})`,
     hint: 'upgrade all members first; see `holdfast member list`',
-    facts: { needed: commandFormat(command), version },
   });
 }

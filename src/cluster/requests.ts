@@ -61,7 +61,6 @@ export function checkVersion(found: number, needed: number): void {
     code: 'version-too-old',
     message: `the cluster uses format ${needed}; this version supports ${found}`,
     hint: 'install the version that the members run',
-    facts: { needed, found },
   });
 }
 
@@ -91,7 +90,6 @@ export function checkSpecRevision(state: ClusterState, parsed: ParsedDocument): 
       code: 'wrong-cluster',
       message: `the document is for ${parsed.clusterName}, but this is ${state.clusterName}`,
       hint: 'correct metadata.name, or apply it to the other cluster; nothing was changed',
-      facts: { found: parsed.clusterName, expected: state.clusterName },
     });
   }
   if (parsed.revision === null || parsed.revision === state.specRevision) return;
@@ -99,7 +97,6 @@ export function checkSpecRevision(state: ClusterState, parsed: ParsedDocument): 
     code: 'stale-revision',
     message: `the spec is at revision ${state.specRevision}, not ${parsed.revision}`,
     hint: 'read it again with `holdfast get spec` and repeat the change',
-    facts: { revision: state.specRevision, expected: parsed.revision },
   });
 }
 
@@ -115,7 +112,7 @@ export function checkUntranslated(
   { frontends }: Pick<Spec, 'frontends'>,
 ): void {
   for (const { name: frontend, backends } of frontends) {
-    for (const { address, port, mode } of backends.static) {
+    for (const { address, mode } of backends.static) {
       const member = members.find((each) => hostOf(each.address) === address);
       if (member === undefined || mode === 'masquerade') continue;
       throw new OperatingError({
@@ -124,7 +121,6 @@ export function checkUntranslated(
           `${frontend}: ${address} is the member ${member.name}, and a member cannot use ` +
           `mode ${mode}`,
         hint: 'omit its mode, or use it as a member backend; nothing was changed',
-        facts: { frontend, member: member.name, address, port, mode },
       });
     }
   }

@@ -24,7 +24,6 @@ export async function readAgentConfig(path: string): Promise<AgentConfig> {
     code: 'config-invalid',
     message: `${path} ${verdict}: ${mistake.text}${where}`,
     hint: 'correct it and start the agent again',
-    facts: { path },
   });
 }
 
@@ -48,7 +47,6 @@ export function writeAgentConfig(path: string, config: AgentConfig): void {
       code: 'config-not-writable',
       message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
       hint: 'run as root, and check for free disk space',
-      facts: { path },
       cause: error,
     });
   }
@@ -68,7 +66,6 @@ async function readDocument(path: string): Promise<ParsedYaml> {
       hint: missing
         ? 'run `holdfast init` on the first host or `holdfast join` on the others'
         : 'run as root',
-      facts: { path },
       cause: error,
     });
   }

@@ -220,7 +220,6 @@ function listenError(error: Error, host: string, port: number): OperatingError {
     code: inUse ? 'port-in-use' : 'cannot-listen',
     message: `cannot serve HTTP on ${host} port ${port}: ${inUse ? 'in use' : error.message}`,
     hint: 'choose another address with --http-listen HOST:PORT',
-    facts: { host, port },
     cause: error,
   });
 }

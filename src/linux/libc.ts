@@ -179,7 +179,6 @@ export class KernelError extends OperatingError {
       ...(errno === Errno.EPERM && {
         hint: 'run as root, or with CAP_NET_ADMIN, CAP_NET_RAW and CAP_BPF',
       }),
-      facts: { what, errno },
     });
     this.errno = errno;
   }

@@ -38,7 +38,7 @@ export async function readSettings(paths: LocalPaths): Promise<LocalSettings> {
     return { members, token, caHash, ports, catchVip: catchVip === true } as LocalSettings;
   }
   const message = `${path} is not valid: ${problem}`;
-  throw new OperatingError({ code: 'config-invalid', message, hint: again, facts: { path } });
+  throw new OperatingError({ code: 'config-invalid', message, hint: again });
 }
 
 async function textOf(path: string): Promise<string> {
@@ -87,7 +87,6 @@ export async function writeWhole(path: string, value: unknown): Promise<void> {
       code: 'file-not-writable',
       message: `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`,
       hint: 'run this as root, and check for free disk space',
-      facts: { path },
       cause,
     });
   }

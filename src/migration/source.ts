@@ -75,7 +75,6 @@ export function refused({ file, line }: Place, why: string, hint?: string): Oper
     code: 'old-tool-unreadable',
     message: `${file}, line ${line}: ${why}`,
     hint: hint ?? 'nothing was changed; correct the file, or take that part out of a copy of it',
-    facts: { file, line },
   });
 }
 

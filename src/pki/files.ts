@@ -72,7 +72,6 @@ export function readPki(folder: string): Pki {
       code: 'pki-key-mismatch',
       message: `${paths.key} does not match ${paths.certificate}`,
       hint: rejoinHint,
-      facts: { path: paths.key },
     });
   }
   if (!ca.authorities.some((authority) => isSignedBy(leaf, authority))) {
@@ -80,7 +79,6 @@ export function readPki(folder: string): Pki {
       code: 'pki-foreign',
       message: `${paths.certificate} is not signed by ${paths.caCertificate}`,
       hint: rejoinHint,
-      facts: { path: paths.certificate },
     });
   }
   return { ca, certificate, key };
@@ -97,7 +95,6 @@ function loadOwnCa(paths: PkiPaths, certificate: string, key: string | null): Ca
       code: error.code,
       message: `${path} cannot be used: ${error.message}`,
       hint: `copy it from another voter, or ${rejoinHint}`,
-      facts: { path },
     });
   }
 }
@@ -202,7 +199,6 @@ function corrupt(path: string, why: string): OperatingError {
     code: 'pki-corrupt',
     message: `${path} cannot be used: ${why}`,
     hint: rejoinHint,
-    facts: { path },
   });
 }
 
@@ -213,7 +209,6 @@ function readText(path: string): string {
     code: 'pki-missing',
     message: `${path} is missing`,
     hint: 'run `holdfast init` or `holdfast join` first, or give the right --data-dir',
-    facts: { path },
   });
 }
 
@@ -226,7 +221,6 @@ function readTextIfThere(path: string): string | null {
       code: 'pki-unreadable',
       message: `${path} cannot be read (${errorCode(error) ?? 'unknown error'})`,
       hint: 'run as root, and check that root owns the data directory',
-      facts: { path },
       cause: error,
     });
   }
@@ -241,7 +235,6 @@ export function writeWhole(path: string, text: string): void {
       code: 'pki-unwritable',
       message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
       hint: 'run as root, and check for free disk space',
-      facts: { path },
       cause: error,
     });
   }

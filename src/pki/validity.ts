@@ -44,6 +44,5 @@ export function checkCaTime([signing]: readonly X509Certificate[], wallNowMs: Mi
       `the CA certificate is ${time.replaceAll('-', ' ')}: ` +
       `it is valid from ${from.toISOString()} to ${to.toISOString()}`,
     hint: "check this host's clock, or use another CA (`holdfast cert rotate-ca --force`)",
-    facts: { time },
   });
 }

@@ -66,6 +66,5 @@ function invalid(path: string, problem: string): OperatingError {
     code: 'config-invalid',
     message: `${path} is not valid: ${problem}`,
     hint: 'correct it and run the command again',
-    facts: { path },
   });
 }

@@ -35,7 +35,6 @@ async function refuseAnswering(member: Member, clusterId: string, clock: Clock):
     code: 'not-fenced',
     message: `${member.name} is alive: it answers at ${member.address}; nothing was changed`,
     hint: 'it may restore the quorum; otherwise shut it down permanently, then retry',
-    facts: { name: member.name, address: member.address },
   });
 }
 
@@ -56,7 +55,6 @@ async function refuseHeld(
       code: 'vip-in-use',
       message: `the VIP ${address} answers from ${use.mac}: another host still holds it`,
       hint: 'find that host and shut it down permanently, then retry; nothing was changed',
-      facts: { vip: address, mac: use.mac },
     });
   }
 }

@@ -145,7 +145,6 @@ export async function freeListenHost(port: number): Promise<string> {
       podHint:
         `find the process with \`ss -ltnp sport = :${port}\`, or change ` +
         `the pod's port (the chart's value \`port\`)`,
-      facts: { port },
     });
   }
   throw new OperatingError({

@@ -293,7 +293,6 @@ function placed(
     throw new OperatingError({
       code: 'vip-not-placeable',
       message: `the VIP cannot be ${address}, which ${problem}`,
-      facts: { vip: address },
     });
   }
   const wanted = request.interface;
@@ -308,7 +307,6 @@ function placed(
         placement.tunnel === undefined
           ? `name one of this host's interfaces with --interface: ${listed}`
           : `choose an address in the subnet of an Ethernet interface: ${listed}`,
-      facts: { vip: address, interfaces: names },
     });
   }
   if (placement.warning !== null) printLine(`warning: ${placement.warning}`);
@@ -341,7 +339,6 @@ function takenHere(unmanaged: UnmanagedVip): OperatingError {
     hint: unmanaged.isOnlyAddress
       ? `it is the only address of ${link}; choose an unused address of that subnet as the VIP`
       : `choose another address, or ${remedy}; \`holdfast cleanup\` removes one left by Holdfast`,
-    facts: { vip, interface: link },
   });
 }
 
@@ -380,7 +377,6 @@ async function refuseConflicts(
     code: 'cluster-exists',
     message: `${conflict.peer} runs cluster ${conflict.clusterId} already`,
     hint: 'join it: run `holdfast token create --print-join-command` there, and the result here',
-    facts: { peer: conflict.peer, clusterId: conflict.clusterId },
   });
 }
 
@@ -411,7 +407,6 @@ async function readPem(path: string): Promise<string> {
       code: 'file-unreadable',
       message: `${path} cannot be read: ${describeError(cause)}`,
       hint: 'give the paths of PEM files with --ca-cert and --ca-key',
-      facts: { path },
       cause,
     });
   }

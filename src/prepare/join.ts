@@ -179,7 +179,6 @@ function refuseMissing(wanted: string, links: readonly Link[]): void {
     code: 'interface-missing',
     message: `interface ${wanted} does not exist`,
     hint: `this host has ${names.join(', ') || 'none'}`,
-    facts: { interface: wanted, interfaces: names },
   });
 }
 
@@ -238,7 +237,6 @@ function unresolvedPeer({ host }: Endpoint, code: string): OperatingError {
     code: 'peer-unresolved',
     message: `the name ${host} does not resolve here (${code})`,
     hint: 'give the member’s address, or put the name into DNS or /etc/hosts',
-    facts: { host },
   });
 }
 
@@ -248,6 +246,5 @@ function unreachablePeer(peer: Endpoint, why: string): OperatingError {
     code: 'peer-unreachable',
     message: `${address} cannot be reached (${why})`,
     hint: 'check that its agent is running and no firewall blocks it, or use another member',
-    facts: { peer: address },
   });
 }

@@ -49,7 +49,6 @@ export async function checkMemberAddresses(
           `${name} advertises ${address}, which is also the address of ${own.name} on this host, ` +
           'as with the NAT interface of a VM',
         hint: `${remedy}; then repeat this command`,
-        facts: { member: name, address },
       });
     }
     if (outcome.kind === 'error' && outcome.code === 'ECONNREFUSED') return;

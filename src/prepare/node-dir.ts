@@ -67,7 +67,6 @@ export async function existingNode(paths: Paths): Promise<ExistingNode | null> {
       code: 'data-foreign',
       message: `${paths.config} and ${paths.raft} belong to different nodes`,
       hint: 'restore matching files, or use another --data-dir',
-      facts: { config: config.node.id, raft: identity.nodeId },
     });
   }
   return { config, origin: (await readRecord(join(paths.dataDir, originName))) ?? {} };
@@ -131,7 +130,6 @@ export async function removeCreatePermission(paths: Paths): Promise<void> {
       code: 'data-not-writable',
       message: `${path} cannot be deleted (${errorCode(cause) ?? 'unknown error'})`,
       hint: 'delete it, so that this host cannot create a second cluster, and run the command again',
-      facts: { path },
       cause,
     });
   });
@@ -146,7 +144,6 @@ async function writeInDataDir(paths: Paths, write: () => Promise<void>): Promise
       code: 'data-not-writable',
       message: `${paths.dataDir} cannot be written (${errorCode(error) ?? 'unknown error'})`,
       hint: 'run as root, or give another --data-dir',
-      facts: { dir: paths.dataDir },
       cause: error,
     });
   }
@@ -323,6 +320,5 @@ function incomplete(paths: Paths, why: string): OperatingError {
     code: 'data-incomplete',
     message: `${paths.dataDir} contains incomplete node data: ${why}`,
     hint: `restore what is missing, or start over with \`${reset}\``,
-    facts: { dir: paths.dataDir },
   });
 }

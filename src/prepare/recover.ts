@@ -112,7 +112,6 @@ function noMemberHere(paths: Paths): OperatingError {
     code: 'data-missing',
     message: `there is no node in ${paths.dataDir}`,
     hint: 'run this on a surviving member, or restore a snapshot with `holdfast snapshot restore`',
-    facts: { dir: paths.dataDir },
   });
 }
 

@@ -252,6 +252,5 @@ function refuseFlags(request: RestoreRequest, former: AgentConfig): void {
       `${former.node.name} already exists on this host, and keeps its own name, ` +
       'addresses and CA',
     hint: 'repeat it without those flags, or wipe this host first with `holdfast reset --yes`',
-    facts: { nodeName: former.node.name },
   });
 }

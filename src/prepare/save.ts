@@ -56,7 +56,6 @@ export async function writeSnapshot(path: string, text: string): Promise<void> {
       code: 'file-not-writable',
       message: `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`,
       hint: 'give another path, or - for standard output',
-      facts: { path },
       cause,
     });
   }

@@ -243,13 +243,11 @@ function keyOf(socket: Socket): string {
 function listenError(error: Error, options: ListenerOptions): OperatingError {
   const code = errorCode(error);
   const where = `${options.host}:${options.port}`;
-  const facts = { host: options.host, port: options.port };
   if (code === 'EADDRINUSE') {
     return new OperatingError({
       code: 'port-in-use',
       message: `${where} is in use by another process`,
       hint: `find it with \`ss -ltnp sport = :${options.port}\`, or choose another port`,
-      facts,
       cause: error,
     });
   }
@@ -258,14 +256,12 @@ function listenError(error: Error, options: ListenerOptions): OperatingError {
       code: 'address-not-here',
       message: `cannot listen on ${where}: no interface of this host has that address`,
       hint: 'correct `listen` in agent.yaml, or configure the address',
-      facts,
       cause: error,
     });
   }
   return new OperatingError({
     code: 'listen-failed',
     message: `cannot listen on ${where} (${code ?? error.message})`,
-    facts,
     cause: error,
   });
 }

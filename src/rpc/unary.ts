@@ -83,7 +83,6 @@ function tooLate(options: UnaryCall): OperatingError {
     code: 'timeout',
     message: `no answer within ${options.timeoutMs} ms; whether it was done is unknown`,
     hint: 'see `holdfast status`, then try again',
-    facts: { timeoutMs: options.timeoutMs },
   });
 }
 

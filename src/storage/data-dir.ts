@@ -78,7 +78,6 @@ export async function createDataDir(
       code: 'data-exists',
       message: `there is a node in ${dir} already`,
       hint: 'empty it first with `holdfast reset`',
-      facts: { dir },
     });
   }
   try {

@@ -90,6 +90,5 @@ function stillFull(dir: string): OperatingError {
     code: 'data-full',
     message: `there is no space left on the disk of ${dir}`,
     hint: 'free disk space: `df`',
-    facts: { dir },
   });
 }

@@ -19,7 +19,6 @@ export function dataCorrupt(detail: string, cause?: unknown): OperatingError {
       "empty this pod's data directory on its host, and it joins again. If it was the chart's " +
       'only voter, also delete the ConfigMap holdfast-cluster: the pods then form a new ' +
       'cluster, and Services keep their addresses',
-    facts: { detail },
     cause,
   });
 }
@@ -31,7 +30,6 @@ export function dataNewer(found: number, known: number): OperatingError {
     hint:
       `install a version of holdfast that supports format ${found}; downgrades are ` +
       'not possible',
-    facts: { found, known },
   });
 }
 
@@ -40,7 +38,6 @@ export function dataMissing(dir: string): OperatingError {
     code: 'data-missing',
     message: `there is no node in ${dir}`,
     hint: 'run `holdfast init` on the first host, or `holdfast join` on the others',
-    facts: { dir },
   });
 }
 
@@ -49,7 +46,6 @@ export function dataForeign(dir: string, detail: string): OperatingError {
     code: 'data-foreign',
     message: `the data in ${dir} is not this node's: ${detail}`,
     hint: 'choose another --data-dir, or empty this one with `holdfast reset`',
-    facts: { dir, detail },
   });
 }
 
@@ -68,7 +64,6 @@ export function openFailure(dir: string, error: unknown): OperatingError {
       message: `another process uses ${dir}`,
       hint: 'an agent may be running already: see `systemctl status holdfast`',
       podHint: 'an agent may be running already: see `kubectl logs POD`',
-      facts: { dir },
       cause: error,
     });
   }
@@ -78,7 +73,6 @@ export function openFailure(dir: string, error: unknown): OperatingError {
       code: 'data-not-writable',
       message: `${dir} cannot be written: ${detail}`,
       hint: 'check why its file system is read-only (`dmesg`, `mount`); the disk may be failing',
-      facts: { dir },
       cause: error,
     });
   }
@@ -87,7 +81,6 @@ export function openFailure(dir: string, error: unknown): OperatingError {
       code: 'data-not-writable',
       message: `this user may not use ${dir} (${code ?? detail})`,
       hint: 'repeat it as root (`sudo`), or give the directory to the user that runs holdfast',
-      facts: { dir },
       cause: error,
     });
   }
@@ -95,7 +88,6 @@ export function openFailure(dir: string, error: unknown): OperatingError {
     code: 'data-unusable',
     message: `${dir} cannot be used: ${detail}`,
     hint: 'check the disk: `df`, `dmesg`',
-    facts: { dir, ...(code === undefined ? {} : { cause: code }) },
     cause: error,
   });
 }

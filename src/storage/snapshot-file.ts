@@ -66,7 +66,6 @@ function damaged(why: string): OperatingError {
     code: 'snapshot-damaged',
     message: `the snapshot is damaged: ${why}`,
     hint: 'copy it again from where it was saved, or take an older one; nothing was changed',
-    facts: { why },
   });
 }
 
@@ -75,6 +74,5 @@ function newer(found: number): OperatingError {
     code: 'snapshot-newer',
     message: `the snapshot has format ${found}, but this version supports ${SNAPSHOT_FILE_FORMAT}`,
     hint: 'restore it with the version of holdfast that wrote it, or a later one',
-    facts: { found, known: SNAPSHOT_FILE_FORMAT },
   });
 }

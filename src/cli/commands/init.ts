@@ -266,7 +266,6 @@ async function already(
       hint:
         'change a cluster with `holdfast apply`; to start over, wipe this host with ' +
         `\`holdfast reset --yes${dataDirSuffix(paths)}\``,
-      facts: { clusterId: config.cluster.id, nodeName: config.node.name },
     });
   }
   const { hash: caHash } = readPki(paths.pki).ca;

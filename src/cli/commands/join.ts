@@ -161,10 +161,9 @@ async function already(
   const reset = `holdfast reset --yes${dataDirSuffix(paths)}`;
   const begin = `to start over, run \`holdfast leave\` and \`${reset}\``;
   const here = `this host is already a member of ${config.cluster.name} as ${config.node.name}`;
-  const facts = { clusterId: config.cluster.id, nodeName: config.node.name };
   if (![joinedWith, ...authorities.map(caHashOf)].includes(request.caHash)) {
     const message = `${here}, which is another cluster: its CA is ${hash}`;
-    throw new OperatingError({ code: 'other-cluster', message, hint: begin, facts });
+    throw new OperatingError({ code: 'other-cluster', message, hint: begin });
   }
   const { differences } = await import('../../prepare/node-dir.ts');
   const { originOf } = await import('../../prepare/join.ts');
@@ -175,7 +174,7 @@ async function already(
   const [difference] = founder ? [] : differences(origin, wanted);
   if (difference !== undefined) {
     const message = `${here}, with different settings: ${difference}`;
-    throw new OperatingError({ code: 'already-member', message, hint: begin, facts });
+    throw new OperatingError({ code: 'already-member', message, hint: begin });
   }
   return resultOf(config, paths, true);
 }

@@ -142,7 +142,6 @@ function requireServed({ ports }: ApiServers, wanted: readonly number[]): void {
     code: 'port-not-served',
     message: `the cluster has no API server frontend on port ${missing}; nothing was written`,
     hint: `set --port to one of: ${served.join(', ') || 'none yet, see `holdfast frontend add`'}`,
-    facts: { port: missing, served },
   });
 }
 

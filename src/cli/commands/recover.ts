@@ -74,6 +74,5 @@ function unconfirmed(fenced: readonly string[]): OperatingError {
       `this would make this host the only member; nothing was changed. If one of ${names} ` +
       'still runs, two hosts may hold the VIP; changes not replicated to this host are lost',
     hint: 'shut them down permanently, then repeat it with --yes',
-    facts: { fenced },
   });
 }

@@ -47,6 +47,5 @@ function unconfirmed(paths: Paths, left: boolean): OperatingError {
     code: 'unconfirmed',
     message: `this would wipe the node in ${paths.dataDir}; nothing was changed`,
     hint: left ? 'it has left its cluster: repeat with --yes' : hint,
-    facts: { dir: paths.dataDir },
   });
 }

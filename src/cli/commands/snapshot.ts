@@ -165,6 +165,5 @@ function unconfirmed(dir: string): OperatingError {
       `this would create a new cluster in ${dir} from the snapshot; nothing was changed. ` +
       'If a former member still runs, two hosts may hold the VIP',
     hint: 'shut the others down permanently, then repeat it with --yes',
-    facts: { dir },
   });
 }

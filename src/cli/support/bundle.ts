@@ -96,7 +96,6 @@ function notWritable(path: string, cause: unknown): OperatingError {
     code: 'file-not-writable',
     message: code === 'EEXIST' ? `${path} already exists` : `${path} cannot be written (${code})`,
     hint: 'give another path: holdfast support-bundle FILE',
-    facts: { path },
     cause,
   });
 }

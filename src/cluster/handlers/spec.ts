@@ -102,7 +102,6 @@ async function refuseUsedVips(ports: ControlPorts, { vips }: Spec): Promise<void
     code: 'vip-in-use',
     message: `the VIP ${used.address} answers already, from ${used.mac}; nothing was changed`,
     hint: 'choose a free address, or first remove this one from the device with that MAC address',
-    facts: { vip: used.address, mac: used.mac },
   });
 }
 
@@ -112,6 +111,5 @@ function refuseUnconfirmed(reasons: readonly string[]): void {
     code: 'needs-confirmation',
     message: `${reasons.join('; ')}; nothing was changed`,
     hint: 'repeat it with --yes to confirm',
-    facts: { reasons },
   });
 }

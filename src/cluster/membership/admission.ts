@@ -156,7 +156,6 @@ function memberToReplace(
       code: 'member-alive',
       message: `${replace} is alive at ${replaced.address}; nothing was changed`,
       hint: `stop its agent first, or remove it with \`holdfast member remove ${replace}\``,
-      facts: { name: replace },
     });
   }
   const { spareVotes, absences } = survivalOfRemoval(knownVoters(node), replaced.id);
@@ -230,7 +229,6 @@ function unknownReplacement(state: ClusterState, name: string): OperatingError {
     code: 'member-unknown',
     message: `there is no member named ${name} to replace; nothing was changed`,
     hint: `the members are ${members.join(', ')}; omit --replace to add a host`,
-    facts: { name, members },
   });
 }
 
@@ -248,7 +246,6 @@ function checkRole(state: ClusterState, { token, role, replace }: AdmitRequest):
     code: 'token-wrong-role',
     message: `a ${bound} token cannot ${action}; nothing was changed`,
     hint: `create a token with \`holdfast token create --role ${needed}\``,
-    facts: { role: bound },
   });
 }
 
@@ -286,7 +283,6 @@ export function refuseVipAsAddress({ spec }: ClusterState, address: string): voi
     code: 'address-is-vip',
     message: `${host} is a VIP of the cluster, so it cannot be a member address`,
     hint: 'use the host’s own address; nothing was changed',
-    facts: { address },
   });
 }
 

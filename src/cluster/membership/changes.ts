@@ -42,7 +42,6 @@ export function memberNamed(state: ClusterState, name: string): Member {
     code: 'member-unknown',
     message: `there is no member named ${name}`,
     hint: `the members are ${names.join(', ')}`,
-    facts: { name, members: names },
   });
 }
 
@@ -166,7 +165,6 @@ function checkMove(node: ClusterNode, member: Member, address: string): void {
     code: 'member-alive',
     message: `${member.name} is alive at ${member.address}; nothing was changed`,
     hint: 'change `advertise` in its agent.yaml and start its agent again, then repeat this',
-    facts: { name: member.name, address: member.address },
   });
 }
 
@@ -175,7 +173,6 @@ function notCaughtUp({ name, address }: Member): OperatingError {
     code: 'not-caught-up',
     message: `${name} has not caught up with the log; promoting it would risk the quorum`,
     hint: `check that its agent is running and reachable at ${address}, then retry`,
-    facts: { name, address },
   });
 }
 
@@ -192,7 +189,6 @@ function lastHolder(name: string): OperatingError {
     code: 'nobody-else',
     message: `without ${name} no member could hold the VIP: the others are witnesses or drained`,
     hint: 'undrain or join another host first, or use --force to leave the VIP without a holder',
-    facts: { name },
   });
 }
 
@@ -210,6 +206,5 @@ function noSuccessor(name: string): OperatingError {
     code: 'nobody-else',
     message: `${name} holds the VIP, and no other voter could; nothing was changed`,
     hint: 'see `holdfast status` for the reason, or use --force to leave the VIP without a holder',
-    facts: { name },
   });
 }

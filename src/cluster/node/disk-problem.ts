@@ -110,6 +110,5 @@ export function diskProblemError(problem: string): OperatingError {
     hint:
       'free disk space on the leader (`df`) or check for I/O faults (`dmesg`); writes resume ' +
       'automatically',
-    facts: { trouble: problem },
   });
 }

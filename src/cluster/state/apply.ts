@@ -141,7 +141,6 @@ function setSpec(
       code: 'stale-revision',
       message: `the spec is at revision ${state.specRevision}, not ${expectedRevision}`,
       hint: 'read it again with `holdfast get spec` and repeat the change',
-      facts: { revision: state.specRevision, expected: expectedRevision },
     });
   }
   if (sameSpec(withoutResources(state.spec), command.spec)) return done(state, index, false);
@@ -289,7 +288,6 @@ export function memberConflict(
       code: 'key-taken',
       message: `this key belongs to the member ${duplicate.name}`,
       hint: `join as ${duplicate.name}, or run \`holdfast reset\` first to get a new identity`,
-      facts: { name: duplicate.name },
     };
   }
   const neighbor = state.members.find((member) => member.address === joiner.address);

@@ -154,7 +154,6 @@ function refuseNewer(version: number, what: string): void {
     code: 'data-newer',
     message: `${what} has format version ${version}, but this version supports ${FORMAT_VERSION}`,
     hint: 'install the version that the other members run',
-    facts: { found: version, known: FORMAT_VERSION },
   });
 }
 

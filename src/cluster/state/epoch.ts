@@ -129,7 +129,6 @@ export function checkFenced(
       `--fenced must name exactly the other members (${others.join(', ') || 'none'}): ` +
       problems.join('; '),
     hint: 'shut all of them down permanently, then list them all; nothing was changed',
-    facts: { members: others, missing, strange },
   });
 }
 

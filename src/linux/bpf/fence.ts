@@ -252,7 +252,6 @@ export class EbpfFence implements HostFence {
         throw new OperatingError({
           code: 'interface-missing',
           message: `interface ${vip.interface} does not exist`,
-          facts: { interface: vip.interface },
         });
       }),
     );

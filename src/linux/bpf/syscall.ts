@@ -320,7 +320,6 @@ function load(kind: ProgramKind, instructions: Buffer, name: string): number {
     throw new OperatingError({
       code: `${kind.what}-refused`,
       message: `the kernel refused the ${kind.what} program: ${verdictIn(text)}`,
-      facts: { verifierLog: text },
       cause: error,
     });
   }

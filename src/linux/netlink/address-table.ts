@@ -182,7 +182,6 @@ function layoutOf(name: string, all: readonly AddressRow[]): Layout {
     throw new OperatingError({
       code: 'interface-missing',
       message: `interface ${name} does not exist`,
-      facts: { interface: name },
     });
   }
   const rows = all.filter((row) => row.index === index && isIpv4(row.address));

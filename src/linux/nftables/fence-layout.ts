@@ -31,7 +31,6 @@ export function layoutOf(
     throw new OperatingError({
       code: 'interface-missing',
       message: `interface ${name} does not exist`,
-      facts: { interface: name },
     });
   }
   return { places, links: linksKey(names, indexOf), relayed };

@@ -55,7 +55,6 @@ export function nftFailure(
   return new OperatingError({
     code: 'nft-failed',
     message: signal === null ? `nft refused a ruleset: ${reason}` : `nft was ended by ${signal}`,
-    facts: { stderr },
     cause: error,
   });
 }

@@ -304,7 +304,6 @@ function ethernetLink(name: string): EthernetLink {
   throw new OperatingError({
     code: link === undefined ? 'interface-missing' : 'interface-not-ethernet',
     message: `interface ${name} ${link === undefined ? 'does not exist' : 'has no MAC address'}`,
-    facts: { interface: name },
   });
 }
 

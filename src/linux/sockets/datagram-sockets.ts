@@ -74,6 +74,5 @@ function boundSocket(address: string, port: number): Fd {
   throw new OperatingError({
     code: 'port-in-use',
     message: `UDP port ${port} is in use`,
-    facts: { address, port },
   });
 }

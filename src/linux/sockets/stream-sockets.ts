@@ -195,7 +195,6 @@ function boundSocket(port: number): Fd {
   throw new OperatingError({
     code: 'port-in-use',
     message: `port ${port} is in use`,
-    facts: { port },
   });
 }
 

@@ -93,7 +93,6 @@ export async function verifyPorts(clock: Clock, before: readonly PortState[]): P
     code: 'migration-port-changed',
     message: abridged(changes),
     hint: 'check that the files match the running services, or pass --ignore-port',
-    facts: { changes },
   });
 }
 

@@ -71,6 +71,5 @@ export function requireAccepted(remarks: readonly Remark[], accepted: readonly s
     code: 'migration-blocked',
     message: `${count(open.length, 'finding')} may affect traffic or access`,
     hint: `nothing was changed; edit the old configuration, or add ${acceptFlag(open)}`,
-    facts: { remarks: open },
   });
 }

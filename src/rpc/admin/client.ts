@@ -47,7 +47,6 @@ function connectError(error: Error, socketPath: string): OperatingError {
       code: 'permission-denied',
       message: 'permission denied to connect to the agent',
       hint: hasGroup(socketPath) ? rightsHint : 'repeat it with `sudo`',
-      facts: { socketPath },
       cause: error,
     });
   }
@@ -57,7 +56,6 @@ function connectError(error: Error, socketPath: string): OperatingError {
       code: 'timeout',
       message: `the agent is not accepting connections (${socketPath})`,
       ...agentHints.readLog,
-      facts: { socketPath },
       cause: error,
     });
   }

@@ -23,7 +23,6 @@ export function agentDown(socketPath: string, cause: unknown): OperatingError {
     code: 'agent-down',
     message: `the agent is not running on this host (nothing is listening on ${socketPath})`,
     ...agentHints.start,
-    facts: { socketPath },
     cause,
   });
 }

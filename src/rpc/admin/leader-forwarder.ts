@@ -146,7 +146,6 @@ function unknownPeer(id: string): OperatingError {
     code: 'peer-unreachable',
     message: `cannot contact the member ${id}: its address is unknown`,
     hint: 'try again in a moment; see `holdfast status`',
-    facts: { id },
   });
 }
 

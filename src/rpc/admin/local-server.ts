@@ -125,7 +125,6 @@ async function removeStale(path: string): Promise<void> {
     message: `another agent already answers on ${path}`,
     hint: 'stop it (`systemctl stop holdfast`), or give this one another --data-dir',
     podHint: 'remove its pod from this node, or give this one another --data-dir',
-    facts: { path },
   });
 }
 
@@ -134,7 +133,6 @@ function pathTooLong(path: string): OperatingError {
     code: 'socket-path-too-long',
     message: `${path} is too long for a Unix socket (${MAX_PATH_BYTES} bytes at most)`,
     hint: 'choose a shorter --data-dir',
-    facts: { path },
   });
 }
 
@@ -143,7 +141,6 @@ function listenError(path: string, error: Error): OperatingError {
     code: 'socket-failed',
     message: `cannot listen on ${path} (${errorCode(error) ?? error.message})`,
     hint: 'check that the directory exists and belongs to the user that runs the agent',
-    facts: { path },
     cause: error,
   });
 }

@@ -167,7 +167,6 @@ function unreachable(peer: PeerAddress): OperatingError {
     code: 'peer-unreachable',
     message: `member ${peer.address} cannot be reached from here`,
     hint: 'see `holdfast status` on that host, and the network between the two',
-    facts: { peer: peer.id, address: peer.address },
   });
 }
 
@@ -176,7 +175,6 @@ function brokenOff(error: ServiceError, peer: PeerAddress): OperatingError {
     code: 'outcome-unknown',
     message: `the connection to member ${peer.address} broke; the outcome is unknown`,
     hint: 'see `holdfast status`, then try again',
-    facts: { peer: peer.id },
     cause: error,
   });
 }

@@ -126,7 +126,6 @@ function explain(error: ServiceError, address: string): OperatingError {
     code: 'peer-unreachable',
     message: `cannot reach a member at ${address} (${failureText(error.details)})`,
     hint: 'check that the agent is running there and that its port is reachable',
-    facts: { address },
     cause: error,
   });
 }

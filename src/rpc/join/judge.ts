@@ -47,7 +47,6 @@ export function judgeByCaHash(
       `${new Date(node.notAfterMs).toISOString()}, but the local time is ` +
       new Date(wallNowMs).toISOString(),
     hint: 'set the clocks of both hosts, then try again',
-    facts: { time },
   });
 }
 
@@ -58,7 +57,6 @@ function hashMismatch(expected: string, shown: string | null): OperatingError {
       `the cluster CA does not match: expected ${expected}, ` +
       `the member presented ${shown ?? 'no CA that signed its certificate'}`,
     hint: 'use the hash that `holdfast token create --print-join-command` prints on a member',
-    facts: { expected, shown },
   });
 }
 
