@@ -18,8 +18,8 @@ import { sharedProblems } from './shared.ts';
 import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
 
 export interface ParseOptions {
-  /** Why this build does not support a data path; null if it does. */
-  readonly unsupportedDataPath: (
+  /** Why this build does not support a data path; null if it does. If absent, it is not checked. */
+  readonly unsupportedDataPath?: (
     frontend: Pick<FrontendSpec, 'dataPath' | 'protocol' | 'scheduler'>,
   ) => string | null;
   /** Why an address cannot be a VIP on this host; null if it can. If absent, it is not checked. */
@@ -88,7 +88,7 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
 
 function frontendProblems(path: string, frontend: FrontendDraft, options: ParseOptions): string[] {
   const problems: string[] = [];
-  const unsupported = options.unsupportedDataPath(frontend);
+  const unsupported = options.unsupportedDataPath?.(frontend) ?? null;
   if (unsupported !== null) problems.push(`${path}.dataPath: ${unsupported}`);
   if (frontend.protocol === 'udp' && frontend.dataPath === 'http') {
     problems.push(`${path}.dataPath: http contradicts ${path}.protocol: udp`);

@@ -49,7 +49,7 @@ export interface ParsedDocument {
  * @param document parsed YAML or JSON
  * @throws OperatingError `spec-invalid` with `facts.problems`, one line each.
  */
-export function parseSpecDocument(document: unknown, options: ParseOptions): ParsedDocument {
+export function parseSpecDocument(document: unknown, options: ParseOptions = {}): ParsedDocument {
   return atOnce(parsingSpec(document, options));
 }
 

@@ -26,7 +26,7 @@ import {
   transportFamily,
   withoutAnnouncement,
 } from './routing.ts';
-import { show } from './schema-issues.ts';
+import { matching, parsed } from './schema-strings.ts';
 import { selectors } from './selection-schema.ts';
 
 const MAX_HOSTS_PER_PEER = 256;
@@ -36,15 +36,6 @@ const LOCAL_TABLE = 255;
 function integer(min: number, max: number) {
   const error = `${min} to ${max}`;
   return z.int().min(min, { error }).max(max, { error });
-}
-
-function parsed<T>(expected: string, parse: (text: string) => T | null) {
-  return z.string().transform((text, context) => {
-    const value = parse(text);
-    if (value !== null) return value;
-    context.addIssue({ code: 'custom', message: `must be ${expected} (is ${show(text)})` });
-    return z.NEVER;
-  });
 }
 
 function duration(minMs: number, maxMs: number) {
@@ -67,9 +58,7 @@ export const announcementFields = {
 };
 
 const namePattern = /^[a-zA-Z0-9][\w.-]{0,62}$/;
-const peerName = z.string().regex(namePattern, {
-  error: (issue) => `must be 1 to 63 letters, digits, dots, dashes (is ${show(issue.input)})`,
-});
+const peerName = matching(namePattern, 'be 1 to 63 letters, digits, dots, dashes');
 const peerReference = parsed(
   'the name or address of a BGP peer',
   (text) => parsePeerAddress(text) ?? (namePattern.test(text) ? text : null),

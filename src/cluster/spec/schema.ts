@@ -25,6 +25,7 @@ import {
 } from './pools.ts';
 import { announcementFields, poolAnnouncementFields, routingSchema } from './routing-document.ts';
 import { show } from './schema-issues.ts';
+import { checkedBy, matching, parsed } from './schema-strings.ts';
 import { selectionFields } from './selection-schema.ts';
 import { quorumLossPolicies, sharedRoles } from './spec.ts';
 
@@ -45,34 +46,29 @@ function hostSchema(expected: string, isName: (text: string) => boolean) {
   });
 }
 
-const duration = z.string().transform((text, context) => {
+const duration = parsed('a duration of 10ms to 1h like 500ms or 1s', (text) => {
   const ms = parseDuration(text);
-  if (ms !== null && ms >= 10 && ms <= 3_600_000) return ms;
-  context.addIssue({
-    code: 'custom',
-    message: `must be a duration of 10ms to 1h like 500ms or 1s (is ${show(text)})`,
-  });
-  return z.NEVER;
+  return ms !== null && ms >= 10 && ms <= 3_600_000 ? ms : null;
 });
 /** Names appear in paths, metrics and flags, so they must need no quoting. */
-const name = z.string().regex(/^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,62})$/, {
-  error: (issue) => `must be 1 to 63 letters, digits, dots, dashes (is ${show(issue.input)})`,
-});
+const name = matching(
+  /^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,62})$/,
+  'be 1 to 63 letters, digits, dots, dashes',
+);
 const selector = z.string().transform((text, context) => {
-  const parsed = parseInterfaceSelector(text);
-  if ('selector' in parsed) return formatInterfaceSelector(parsed.selector);
-  context.addIssue({ code: 'custom', message: `${parsed.problem} (is ${show(text)})` });
+  const result = parseInterfaceSelector(text);
+  if ('selector' in result) return formatInterfaceSelector(result.selector);
+  context.addIssue({ code: 'custom', message: `${result.problem} (is ${show(text)})` });
   return z.NEVER;
 });
 
-const clientId = z.string().regex(clientIdPattern, {
-  error: (issue) => `must be ${clientIdRule} (is ${show(issue.input)})`,
-});
+const clientId = matching(clientIdPattern, `be ${clientIdRule}`);
 
 const MAX_VIP_SERVICES = 32;
-const serviceKey = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9-]{0,62}$/, {
-  error: (issue) => `must name a Service as NAMESPACE/NAME (is ${show(issue.input)})`,
-});
+const serviceKey = matching(
+  /^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9-]{0,62}$/,
+  'name a Service as NAMESPACE/NAME',
+);
 
 export const vipSchema = z.strictObject({
   address: addressSchema,
@@ -93,12 +89,8 @@ const staticBackendSchema = z.strictObject({
   mode: z.enum(['masquerade', 'direct', 'tunnel']).default('masquerade'),
 });
 
-const file = z.string().regex(/^\//, {
-  error: (issue) => `must be an absolute path (is ${show(issue.input)})`,
-});
-const serverName = z.string().regex(/^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,252})$/, {
-  error: (issue) => `must be a host name (is ${show(issue.input)})`,
-});
+const file = matching(/^\//, 'be an absolute path');
+const serverName = matching(/^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,252})$/, 'be a host name');
 /** Certificate verification: against a CA file, the system's trust store, or explicitly none. */
 const trustFields = {
   caFile: file.optional(),
@@ -110,18 +102,8 @@ const healthCheckSchema = z.strictObject({
   type: z.enum(['tcp', 'http', 'https', 'none']).optional(),
   port: port.optional(),
   proxyProtocol: z.boolean().optional(),
-  host: z
-    .string()
-    .regex(hostHeaderPattern, {
-      error: (issue) => `must be a host name with an optional port (is ${show(issue.input)})`,
-    })
-    .optional(),
-  path: z
-    .string()
-    .regex(/^\/[\x21-\x7e]{0,255}$/, {
-      error: (issue) => `must begin with / and contain no space (is ${show(issue.input)})`,
-    })
-    .optional(),
+  host: matching(hostHeaderPattern, 'be a host name with an optional port').optional(),
+  path: matching(/^\/[\x21-\x7e]{0,255}$/, 'begin with / and contain no space').optional(),
   interval: duration.default(defaultHealthCheck.intervalMs),
   timeout: duration.default(defaultHealthCheck.timeoutMs),
   rise: z.int().min(1).max(100).default(defaultHealthCheck.rise),
@@ -139,12 +121,9 @@ const httpSchema = z.strictObject({
   terminateKubernetesApi: z.boolean().default(false),
 });
 
-const source = z.string().transform((text, context) => {
+const source = parsed('an IP address or a CIDR like 10.0.0.0/24', (text) => {
   const subnet = parseSubnet(text);
-  if (subnet !== null) return formatSubnet(subnet);
-  const message = `must be an IP address or a CIDR like 10.0.0.0/24 (is ${show(text)})`;
-  context.addIssue({ code: 'custom', message });
-  return z.NEVER;
+  return subnet && formatSubnet(subnet);
 });
 
 export const frontendSchema = z.strictObject({
@@ -171,19 +150,12 @@ export const frontendSchema = z.strictObject({
   http: httpSchema.optional(),
 });
 
-const range = z.string().superRefine((text, context) => {
-  const problem = rangeProblem(text);
-  if (problem !== null)
-    context.addIssue({ code: 'custom', message: `${problem} (is ${show(text)})` });
-});
-const gateway = z.string().superRefine((text, context) => {
-  const problem = gatewayProblem(text);
-  if (problem !== null)
-    context.addIssue({ code: 'custom', message: `${problem} (is ${show(text)})` });
-});
-const namespaceName = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/, {
-  error: (issue) => `must be the name of a Kubernetes namespace (is ${show(issue.input)})`,
-});
+const range = checkedBy(rangeProblem);
+const gateway = checkedBy(gatewayProblem);
+const namespaceName = matching(
+  /^[a-z0-9][a-z0-9-]{0,62}$/,
+  'be the name of a Kubernetes namespace',
+);
 
 const poolSchema = z.strictObject({
   name,

@@ -55,7 +55,7 @@ function referenceTo({ name, address }: BgpPeerSpec, at: number): object {
 function parse<T>(body: object, pick: (spec: Spec) => T | undefined): Parsed<T> {
   const document = { apiVersion, kind: 'Cluster', spec: { vips: [], ...body } };
   try {
-    const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+    const { spec } = parseSpecDocument(document);
     return { value: { ...pick(spec), owner: 'kubernetes' } as T };
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;
