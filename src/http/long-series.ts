@@ -1,7 +1,7 @@
 /**
- * Renders the metrics that have series per frontend or VIP, in short steps. There can be over
- * 100,000 such series. prom-client is not used for them, because it would keep them all in memory,
- * and would block the event loop until it had rendered them all.
+ * Renders Holdfast's own metrics, in short steps. There can be over 100,000 series of frontends and
+ * VIPs. prom-client is not used for them, because it would keep them all in memory, and would block
+ * the event loop until it had rendered them all.
  */
 import type { Work } from '../base/slices.ts';
 import type { HttpFacts } from './facts.ts';
@@ -28,21 +28,19 @@ export interface Metric {
 
 const SAMPLES_PER_CHUNK = 512;
 
-export function isLong({ labels }: Metric): boolean {
-  return labels.includes('frontend') || labels.includes('vip');
-}
-
 /**
  * Yields copies of `facts` that each contain only one frontend or VIP, so that the caller can pause
- * between them. A metric about Service VIPs gets all of `facts` at once.
+ * between them. Any other metric gets all of `facts` at once.
  */
 function* partsOf({ labels, isOfServices }: Metric, facts: HttpFacts): Generator<HttpFacts> {
-  if (isOfServices) yield facts;
-  else if (labels.includes('vip')) for (const vip of facts.vips) yield { ...facts, vips: [vip] };
-  else for (const frontend of facts.frontends) yield { ...facts, frontends: [frontend] };
+  if (labels.includes('frontend'))
+    for (const it of facts.frontends) yield { ...facts, frontends: [it] };
+  else if (labels.includes('vip') && !isOfServices)
+    for (const it of facts.vips) yield { ...facts, vips: [it] };
+  else yield facts;
 }
 
-export function* renderLong(prefix: string, metric: Metric, facts: HttpFacts): Work<Buffer[]> {
+export function* renderMetric(prefix: string, metric: Metric, facts: HttpFacts): Work<Buffer[]> {
   const name = prefix + metric.name;
   const type = name.endsWith('_total') ? 'counter' : 'gauge';
   const chunks: Buffer[] = [];
@@ -50,11 +48,14 @@ export function* renderLong(prefix: string, metric: Metric, facts: HttpFacts): W
   let cost = 0;
   for (const part of partsOf(metric, facts)) {
     const samples = metric.samples(part);
+    // A guard with several faults yields its series several times, but it may appear only once.
+    const series = new Map<string, number>();
     for (const { labels, value } of samples) {
       // Label values have no control characters, so JSON escapes them as Prometheus does.
       const pairs = metric.labels.map((label) => `${label}=${JSON.stringify(labels[label])}`);
-      lines.push(`${name}{${pairs.join()}} ${value}\n`);
+      series.set(pairs.length === 0 ? name : `${name}{${pairs.join()}}`, value);
     }
+    for (const [each, value] of series) lines.push(`${each} ${value}\n`);
     cost += 2 + samples.length;
     if (cost < SAMPLES_PER_CHUNK) continue;
     chunks.push(Buffer.from(lines.join('')));

@@ -4,12 +4,12 @@
  * duplicate counters and no cost between scrapes.
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks';
-import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
+import { collectDefaultMetrics, Gauge, Registry } from 'prom-client';
 import type { Clock } from '../base/clock.ts';
 import { inSlices, type Work } from '../base/slices.ts';
 import type { BgpSession } from '../cluster/status/document.ts';
 import type { BackendFacts, FrontendFacts, HttpFacts } from './facts.ts';
-import { isLong, join, type Metric, renderLong, type Sample } from './long-series.ts';
+import { join, type Metric, renderMetric, type Sample } from './long-series.ts';
 
 export const PREFIX = 'holdfast_';
 
@@ -62,12 +62,12 @@ export const METRICS: readonly Metric[] = [
         value: Number(isReachable),
       })),
   },
-  optional(
+  single(
     'spare_voters',
     'How many more voters can fail before the quorum or the VIP is lost; leader only',
     ({ spareVoters }) => spareVoters,
   ),
-  optional('services', 'Services that have an address', ({ services }) => services?.count ?? null),
+  single('services', 'Services that have an address', ({ services }) => services?.count ?? null),
   {
     name: 'service_vips',
     help:
@@ -80,13 +80,13 @@ export const METRICS: readonly Metric[] = [
         value,
       })),
   },
-  optional(
+  single(
     'service_vips_at_risk',
     'Held Service VIPs with ready pods on a dead node or with outdated rules, once per cause',
     ({ services }) =>
       services ? (services.atRisk ?? []).reduce((sum, { count }) => sum + count, 0) : null,
   ),
-  optional(
+  single(
     'service_vips_held',
     'Service VIPs that this node holds',
     ({ services }) => services?.heldHere ?? null,
@@ -144,29 +144,13 @@ export const METRICS: readonly Metric[] = [
     "Expiry of this node's certificate, as Unix time",
     ({ certificateEndsWallMs }) => certificateEndsWallMs / 1_000,
   ),
-  {
-    name: 'vip_held',
-    help: 'Whether this node holds the VIP',
-    labels: ['vip'],
-    samples: ({ vips }) =>
-      vips.map(({ address, heldHere }) => ({ labels: { vip: address }, value: Number(heldHere) })),
-  },
-  {
-    name: 'vip_transitions_total',
-    help: 'How often this node claimed or withdrew the VIP',
-    labels: ['vip'],
-    samples: ({ vips }) =>
-      vips.map(({ address, transitions }) => ({ labels: { vip: address }, value: transitions })),
-  },
-  {
-    name: 'vip_reached',
-    help: 'Whether this node reaches the VIP as a client would, while another one holds it',
-    labels: ['vip'],
-    samples: ({ vips }) =>
-      vips.flatMap(({ address: vip, isReached }) =>
-        isReached === null ? [] : [{ labels: { vip }, value: Number(isReached) }],
-      ),
-  },
+  perVip('vip_held', 'Whether this node holds the VIP', 'heldHere'),
+  perVip('vip_transitions_total', 'How often this node claimed or withdrew the VIP', 'transitions'),
+  perVip(
+    'vip_reached',
+    'Whether this node reaches the VIP as a client would, while another one holds it',
+    'isReached',
+  ),
   {
     name: 'vip_unanswered_seconds',
     help: 'VIP downtime seen by this host in the last day, week and month, by cause',
@@ -189,7 +173,7 @@ export const METRICS: readonly Metric[] = [
     "Duration of the followers' promise not to elect another leader",
     ({ timing }) => timing.promiseMs / 1_000,
   ),
-  optional(
+  single(
     'quorum_delay_p999_seconds',
     'Latency of heartbeat acks from a quorum, 99.9th percentile; leader only',
     ({ timing: { delayMs } }) => (delayMs === null ? null : delayMs / 1_000),
@@ -199,7 +183,7 @@ export const METRICS: readonly Metric[] = [
     'Changes that `timing: auto` made here',
     (facts) => facts.timing.changes,
   ),
-  optional(
+  single(
     'standby_peers',
     'Voters to which the standby thread is connected; absent without that thread',
     ({ standby }) => standby.peers,
@@ -220,7 +204,7 @@ export const METRICS: readonly Metric[] = [
     'Leases that expired before the agent released the VIP, so that the kernel fenced it',
     ({ fence }) => fence.expiries,
   ),
-  optional(
+  single(
     'fence_dropped_frames_total',
     'Frames for or from a VIP that the eBPF fence dropped since the agent started',
     ({ fence }) => fence.droppedFrames,
@@ -359,16 +343,9 @@ export const METRICS: readonly Metric[] = [
 /** Renders the facts for Prometheus. */
 export class MetricsPage {
   readonly #registry = new Registry();
-  readonly #update: (facts: HttpFacts) => void;
   readonly #loopDelay = monitorEventLoopDelay({ resolution: LOOP_PROBE_MS });
 
   constructor() {
-    const updates = METRICS.filter((metric) => !isLong(metric)).map((metric) =>
-      register(metric, this.#registry),
-    );
-    this.#update = (facts) => {
-      for (const update of updates) update(facts);
-    };
     this.#loopDelay.enable();
     this.#registerLoopDelay();
     registerProcessMetrics(this.#registry);
@@ -379,16 +356,7 @@ export class MetricsPage {
   }
 
   async render(facts: HttpFacts, clock: Clock): Promise<Buffer> {
-    this.#update(facts);
-    const own = new Map(METRICS.map((metric) => [PREFIX + metric.name, metric]));
-    const registered = this.#registry.getMetricsAsArray().map(({ name }) => name);
-    const parts: (Metric | string)[] = [];
-    for (const name of new Set([...own.keys(), ...registered])) {
-      const metric = own.get(name);
-      if (metric && isLong(metric)) parts.push(metric);
-      else parts.push(`${await this.#registry.getSingleMetricAsString(name)}\n`);
-    }
-    return inSlices(clock, renderAll(parts, facts));
+    return inSlices(clock, renderAll(facts, await this.#registry.metrics()));
   }
 
   /** Stops the background measurements. */
@@ -422,49 +390,25 @@ function registerProcessMetrics(registry: Registry): void {
   }
 }
 
-/**
- * Removes all series of `metric`. In a metric without labels, `reset` alone would leave a series
- * with the value 0.
- */
-function clear(metric: Counter | Gauge): void {
-  metric.reset();
-  metric.remove({});
-}
-
-/** Adds `metric` to `registry`; returns a function that updates it. */
-function register(metric: Metric, registry: Registry): (facts: HttpFacts) => void {
-  const options = {
-    name: PREFIX + metric.name,
-    help: metric.help,
-    labelNames: [...metric.labels],
-    registers: [registry],
-  };
-  if (metric.name.endsWith('_total')) {
-    const counter = new Counter(options);
-    return (facts) => {
-      clear(counter);
-      for (const { labels, value } of metric.samples(facts)) counter.inc({ ...labels }, value);
-    };
-  }
-  const gauge = new Gauge(options);
-  return (facts) => {
-    // Drops the series of objects that were removed from the spec.
-    clear(gauge);
-    for (const { labels, value } of metric.samples(facts)) gauge.set({ ...labels }, value);
-  };
-}
-
-function single(name: string, help: string, value: (facts: HttpFacts) => number | boolean): Metric {
-  return { name, help, labels: [], samples: (facts) => [{ labels: {}, value: +value(facts) }] };
-}
-
 /** Defines a metric without labels, which has no series while `value` returns null. */
-function optional(name: string, help: string, value: (facts: HttpFacts) => number | null): Metric {
+function single(
+  name: string,
+  help: string,
+  value: (facts: HttpFacts) => number | boolean | null,
+): Metric {
   const samples = (facts: HttpFacts): Sample[] => {
     const known = value(facts);
-    return known === null ? [] : [{ labels: {}, value: known }];
+    return known === null ? [] : [{ labels: {}, value: Number(known) }];
   };
   return { name, help, labels: [], samples };
+}
+
+function perVip(name: string, help: string, key: 'heldHere' | 'transitions' | 'isReached'): Metric {
+  const samples = ({ vips }: HttpFacts): Sample[] =>
+    vips.flatMap((it) =>
+      it[key] === null ? [] : { labels: { vip: it.address }, value: Number(it[key]) },
+    );
+  return { name, help, labels: ['vip'], samples };
 }
 
 function perSpreadVip(name: string, help: string, key: 'connections' | 'totalConnections'): Metric {
@@ -480,7 +424,7 @@ function perSpreadVip(name: string, help: string, key: 'connections' | 'totalCon
 }
 
 function findingCount(name: string, help: string, field: 'pending' | 'lost' | 'refused'): Metric {
-  return optional(name, help, ({ services }) => (services ? (services[field]?.count ?? 0) : null));
+  return single(name, help, ({ services }) => (services ? (services[field]?.count ?? 0) : null));
 }
 
 function perPool(name: string, help: string, field: 'size' | 'allocated'): Metric {
@@ -523,11 +467,8 @@ function perBackend(name: string, help: string, value: (backend: BackendFacts) =
   return { name, help, labels: ['frontend', 'backend'], samples };
 }
 
-function* renderAll(parts: readonly (Metric | string)[], facts: HttpFacts): Work<Buffer> {
+function* renderAll(facts: HttpFacts, ofProcess: string): Work<Buffer> {
   const chunks: Buffer[] = [];
-  for (const part of parts) {
-    if (typeof part === 'string') chunks.push(Buffer.from(part));
-    else chunks.push(...(yield* renderLong(PREFIX, part, facts)));
-  }
-  return yield* join(chunks);
+  for (const metric of METRICS) chunks.push(...(yield* renderMetric(PREFIX, metric, facts)));
+  return yield* join([...chunks, Buffer.from(ofProcess)]);
 }
