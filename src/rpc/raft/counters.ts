@@ -1,26 +1,14 @@
-/** Transport counters, for metrics and tests. */
+/** Transport counters, by which tests see what has happened. */
 import type { MessageClass } from './codec.ts';
 
-export interface ClassCounters {
-  sentMessages: number;
-  sentBytes: number;
-  droppedMessages: number;
-  receivedMessages: number;
-  receivedBytes: number;
-}
-
-export type TransportCounters = Record<MessageClass, ClassCounters> & {
+export interface TransportCounters {
   /** Connection attempts. */
   dials: number;
-};
+  readonly droppedMessages: Record<MessageClass, number>;
+  receivedSnapshotBytes: number;
+}
 
 export function zeroCounters(): TransportCounters {
-  const zero = (): ClassCounters => ({
-    sentMessages: 0,
-    sentBytes: 0,
-    droppedMessages: 0,
-    receivedMessages: 0,
-    receivedBytes: 0,
-  });
-  return { control: zero(), log: zero(), snapshot: zero(), dials: 0 };
+  const droppedMessages = { control: 0, log: 0, snapshot: 0 };
+  return { dials: 0, droppedMessages, receivedSnapshotBytes: 0 };
 }

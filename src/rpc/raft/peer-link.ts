@@ -76,10 +76,6 @@ export class PeerLink {
       clock: options.clock,
       dial: (events) => this.#dial('snapshot', events),
       onResult: options.onSnapshotResult,
-      onPart: (bytes) => {
-        options.counters.snapshot.sentMessages += 1;
-        options.counters.snapshot.sentBytes += bytes;
-      },
     });
   }
 
@@ -168,14 +164,9 @@ export class PeerLink {
     maxBytes: number,
     link: StreamLink,
   ): boolean {
-    const counters = this.#options.counters[kind];
-    if (bytes === null || bytes.length > maxBytes || !link.send(bytes)) {
-      counters.droppedMessages += 1;
-      return false;
-    }
-    counters.sentMessages += 1;
-    counters.sentBytes += bytes.length;
-    return true;
+    if (bytes !== null && bytes.length <= maxBytes && link.send(bytes)) return true;
+    this.#options.counters.droppedMessages[kind] += 1;
+    return false;
   }
 
   #streamLink(kind: 'control' | 'log'): StreamLink {

@@ -23,7 +23,6 @@ export interface SnapshotSenderOptions {
    * Reports whether a snapshot was delivered. Not called for one that a later `send` has replaced.
    */
   readonly onResult: (ok: boolean) => void;
-  readonly onPart: (bytes: number) => void;
 }
 
 export class SnapshotSender {
@@ -79,7 +78,6 @@ export class SnapshotSender {
       stream.end();
       return;
     }
-    this.#options.onPart(part.value.length);
     stream.write(part.value, () => this.#pump(stream, parts));
   }
 

@@ -63,7 +63,6 @@ export class StreamLink {
   #state: State = { kind: 'closed' };
   #pendingMessages = 0;
   #pendingBytes = 0;
-  #dials = 0;
   /**
    * Set when the peer has not answered. The next attempt then first checks, with a short timeout,
    * that the peer's host accepts a TCP connection. That check is called the preflight.
@@ -90,11 +89,6 @@ export class StreamLink {
   /** Whether {@link send} has a stream to the peer, even one that {@link redial} is replacing. */
   get canSend(): boolean {
     return this.#way !== null;
-  }
-
-  /** Attempts so far. */
-  get dials(): number {
-    return this.#dials;
   }
 
   /** Returns true if `bytes` were handed to the connection, and false if they were dropped. */
@@ -165,7 +159,6 @@ export class StreamLink {
 
   #dial(): void {
     const { clock, dial } = this.#options;
-    this.#dials += 1;
     const stream = dial({
       preflight: this.#preflightFirst,
       onOpen: () => this.#opened(),

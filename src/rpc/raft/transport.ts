@@ -29,7 +29,7 @@ import { MAX_CONTROL_BYTES } from '../limits.ts';
 import { Refusals } from '../refusals.ts';
 import type { NodeTls } from '../tls/material.ts';
 import type { MembershipLookup, PeerIdentity } from '../tls/peer-identity.ts';
-import { classOf, decodeMessage, type MessageClass } from './codec.ts';
+import { classOf, decodeMessage } from './codec.ts';
 import { type TransportCounters, zeroCounters } from './counters.ts';
 import { PeerLink, samePeer } from './peer-link.ts';
 import { type MembershipNotice, NotMemberError, servePlain } from './plain-stream.ts';
@@ -102,7 +102,7 @@ export class RaftTransport implements Transport {
 
   send(message: Message): void {
     const link = this.#linkTo(message.to);
-    if (link === undefined) this.#counters[classOf(message.type)].droppedMessages += 1;
+    if (link === undefined) this.#counters.droppedMessages[classOf(message.type)] += 1;
     else link.send(message);
   }
 
@@ -230,7 +230,6 @@ export class RaftTransport implements Transport {
   }
 
   #receive(kind: 'control' | 'log', peer: PeerIdentity, role: Role, bytes: Uint8Array): void {
-    this.#received(kind, bytes.length);
     if (kind === 'log' && !maySend(role, 'append')) {
       this.#invalid.note('not-permitted', { peer: peer.nodeId });
       return;
@@ -262,7 +261,7 @@ export class RaftTransport implements Transport {
     call.once('close', () => this.#snapshots.ended(nodeId, assembler, whole !== null));
     this.#begin(peer, call, done, offer === null ? null : offerText(offer));
     call.on('data', (bytes: Uint8Array) => {
-      this.#received('snapshot', bytes.length);
+      this.#counters.receivedSnapshotBytes += bytes.length;
       const result = whole === null ? assembler.add(bytes) : { invalid: 'too-long' };
       if (result === null) return;
       if ('invalid' in result) {
@@ -337,12 +336,6 @@ export class RaftTransport implements Transport {
     this.#inbound.delete(id);
     void this.#guests.get(id)?.close();
     this.#guests.delete(id);
-  }
-
-  #received(kind: MessageClass, bytes: number): void {
-    const counters = this.#counters[kind];
-    counters.receivedMessages += 1;
-    counters.receivedBytes += bytes;
   }
 
   #deliver(message: Message): void {

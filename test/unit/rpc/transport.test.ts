@@ -67,8 +67,6 @@ test('three nodes exchange messages in all directions', patience, async (t) => {
       .every((peer) => peer.connected),
   );
   assert.equal(node(cluster, 'a').rpc.peers().length, 2);
-  const { transport } = node(cluster, 'a').rpc.counters();
-  assert.ok(transport.control.sentMessages >= 2 && transport.control.receivedMessages >= 2);
 });
 
 test('appends and snapshots arrive whole, and the sender learns of it', patience, async (t) => {
@@ -294,7 +292,7 @@ test('an oversized append is dropped and reported, and the stream stays', patien
   await exchange(a, b, 2);
 
   assert.deepEqual(a.unreachable, ['b']);
-  assert.equal(a.rpc.counters().transport.log.droppedMessages, 1);
+  assert.equal(a.rpc.counters().transport.droppedMessages.log, 1);
   assert.equal(a.rpc.counters().transport.dials, dials);
 });
 
@@ -340,7 +338,7 @@ test('an unresponsive peer delays no other peer', patience, async (t) => {
   for (let i = 0; i < 500; i++) a.rpc.transport.send(heartbeat('a', 'z', i));
   await exchange(a, b);
 
-  assert.equal(a.rpc.counters().transport.control.droppedMessages >= 500, true);
+  assert.equal(a.rpc.counters().transport.droppedMessages.control >= 500, true);
 });
 
 test('a peer without an agent is refused, unlike a silent one', patience, async (t) => {
@@ -390,7 +388,7 @@ test('heartbeats overtake a snapshot of 32 MB', patience, async (t) => {
   await exchange(a, b, 0);
 
   const size = 32 * 1024 * 1024;
-  const received = (): number => b.rpc.counters().transport.snapshot.receivedBytes;
+  const received = (): number => b.rpc.counters().transport.receivedSnapshotBytes;
   a.rpc.transport.send(snapshotOf(new Uint8Array(size)));
   // In each turn, because a fast machine could finish between two timers.
   while (received() === 0 && a.snapshots.length === 0) await turn(undefined, { signal: t.signal });
@@ -412,7 +410,7 @@ test('an interrupted snapshot is not resent from the start', patience, async (t)
   a.rpc.transport.setPeers([{ ...b.peer, address: `127.0.0.1:${relay.port}` }]);
   const size = 8 * 1024 * 1024;
   const message = snapshotOf(new Uint8Array(size).map((_, index) => index % 251));
-  const received = (): number => b.rpc.counters().transport.snapshot.receivedBytes;
+  const received = (): number => b.rpc.counters().transport.receivedSnapshotBytes;
 
   relay.breakAfter(size / 2);
   a.rpc.transport.send(message);
