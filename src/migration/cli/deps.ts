@@ -24,8 +24,9 @@ export interface Wait {
   readonly withinMs: Millis;
   /** The polling interval. Set it lower if clients are waiting. */
   readonly everyMs?: Millis;
-  /** Builds the error to throw if the condition is not met in time. */
-  readonly otherwise: () => OperatingError;
+  /** The message of the refusal that is thrown if the condition is not met in time. */
+  readonly problem: () => string;
+  readonly hint: string;
 }
 
 /**
@@ -35,7 +36,7 @@ export interface Wait {
 export async function waitUntil(
   clock: Clock,
   condition: () => Promise<boolean> | boolean,
-  { withinMs, otherwise, everyMs = POLL_MS }: Wait,
+  { withinMs, problem, hint, everyMs = POLL_MS }: Wait,
 ): Promise<void> {
   const until = clock.now() + withinMs;
   for (;;) {
@@ -45,7 +46,7 @@ export async function waitUntil(
       const isLate = error instanceof OperatingError && error.code === 'timeout';
       if (!isLate || clock.now() >= until) throw error;
     }
-    if (clock.now() >= until) throw otherwise();
+    if (clock.now() >= until) throw refusal(problem(), hint);
     await sleep(clock, everyMs);
   }
 }
@@ -78,7 +79,8 @@ export async function waitForHolder(
   };
   await waitUntil(deps.clock, isHeld, {
     withinMs,
-    otherwise: () => refusal('no member could hold the VIP', 'see `holdfast status`'),
+    problem: () => 'no member could hold the VIP',
+    hint: 'see `holdfast status`',
   });
 }
 
@@ -90,8 +92,8 @@ export async function leadHere(deps: MigrationDeps): Promise<void> {
   await deps.agent.transfer(self.name);
   await waitUntil(deps.clock, async () => (await readStatus(deps)).cluster.leader === self.name, {
     withinMs: 10_000,
-    otherwise: () =>
-      refusal(`${self.name} is not the leader`, 'see `holdfast status`, and try again'),
+    problem: () => `${self.name} is not the leader`,
+    hint: 'see `holdfast status`, and try again',
   });
 }
 

@@ -50,11 +50,8 @@ export async function requireRedundancy(
   await waitUntil(deps.clock, survivesEach, {
     withinMs: SETTLED_WITHIN_MS,
     everyMs: 500,
-    otherwise: () =>
-      refusal(
-        `the VIP would not survive the failure of a host: ${reason}`,
-        'nothing was changed; see `holdfast status`',
-      ),
+    problem: () => `the VIP would not survive the failure of a host: ${reason}`,
+    hint: 'nothing was changed; see `holdfast status`',
   });
 }
 

@@ -13,7 +13,7 @@ export function validPlan(tools: OldTools): Plan {
   const plan = planOf(tools);
   try {
     const document = specToDocument({ clusterName: 'plan', revision: 0, spec: plan.spec });
-    parseSpecDocument(document, { unsupportedDataPath: () => null, vipProblem });
+    parseSpecDocument(document, { vipProblem });
     return plan;
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;

@@ -15,7 +15,6 @@ import {
   leadHere,
   type MigrationDeps,
   readStatus,
-  refusal,
   serve,
   waitForHolder,
   waitUntil,
@@ -94,11 +93,8 @@ async function returnHere(
     if (record.lease !== null) await contest.handBack();
     await waitUntil(clock, () => standIn.isReplaced(), {
       withinMs: TAKEOVER_TIMEOUT_MS,
-      otherwise: () =>
-        refusal(
-          'the old tool did not take the VIP',
-          'see its log, then run `holdfast migrate rollback`',
-        ),
+      problem: () => 'the old tool did not take the VIP',
+      hint: 'see its log, then run `holdfast migrate rollback`',
     });
     standIn.close();
   } catch (error) {

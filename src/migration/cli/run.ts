@@ -305,10 +305,9 @@ async function removeLeftovers(deps: MigrationDeps, vips: readonly string[]): Pr
     const here = table.links().flatMap(({ addresses }) => addresses);
     return !here.some(({ address }) => vips.includes(address));
   };
-  const otherwise = (): OperatingError => refusal('the VIP is still on this host', '');
-  await waitUntil(deps.clock, isGone, { withinMs: POD_STOPS_WITHIN_MS, otherwise }).catch(() =>
-    table.remove(vips),
-  );
+  const problem = (): string => 'the VIP is still on this host';
+  const wait = { withinMs: POD_STOPS_WITHIN_MS, problem, hint: '' };
+  await waitUntil(deps.clock, isGone, wait).catch(() => table.remove(vips));
 }
 
 /**
@@ -361,11 +360,8 @@ async function served(deps: MigrationDeps, wanted: Spec['frontends']): Promise<v
   };
   await waitUntil(deps.clock, isServed, {
     withinMs: SERVED_WITHIN_MS,
-    otherwise: () =>
-      refusal(
-        `no backend of ${missing} is healthy`,
-        'fix the backends or their health check, or pass --ignore-port',
-      ),
+    problem: () => `no backend of ${missing} is healthy`,
+    hint: 'fix the backends or their health check, or pass --ignore-port',
   });
 }
 
@@ -381,7 +377,8 @@ function dataPathsInstalled(deps: MigrationDeps): Promise<void> {
   };
   return waitUntil(deps.clock, isInstalled, {
     withinMs: INSTALLED_WITHIN_MS,
-    otherwise: () => refusal(`${pending} has no data path yet`, 'see `journalctl -u holdfast`'),
+    problem: () => `${pending} has no data path yet`,
+    hint: 'see `journalctl -u holdfast`',
   });
 }
 
@@ -409,10 +406,8 @@ async function waitForRelease(
   await waitUntil(clock, isSilent, {
     withinMs: RELEASED_WITHIN_MS,
     everyMs: 1,
-    otherwise: () =>
-      refusal(
-        `${mac} still holds the VIP${contest.problem === null ? '' : ` (${contest.problem})`}`,
-        'run this on the host that holds the VIP',
-      ),
+    problem: () =>
+      `${mac} still holds the VIP${contest.problem === null ? '' : ` (${contest.problem})`}`,
+    hint: 'run this on the host that holds the VIP',
   });
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OperatingError } from '../../../src/base/errors.ts';
-import { refusal, waitUntil } from '../../../src/migration/cli/deps.ts';
+import { waitUntil } from '../../../src/migration/cli/deps.ts';
 import { ManualClock } from '../lb/manual-clock.ts';
 
 /** `done`, or the message of the error that ends the wait. */
@@ -13,7 +13,7 @@ async function afterFailures(code: string, failures: number): Promise<string> {
     if (polls++ < failures) throw new OperatingError({ code, message: code });
     return true;
   };
-  const wait = { withinMs: 1_000, otherwise: () => refusal('never', '') };
+  const wait = { withinMs: 1_000, problem: () => 'never', hint: '' };
   const result = waitUntil(clock, condition, wait).then(
     () => 'done',
     (error: Error) => error.message,

@@ -7,7 +7,7 @@ import { type Millis, sleep } from '../../../base/clock.ts';
 import { applyEditBy } from '../../../cli-common/spec-change.ts';
 import type { MigrationRecord } from '../../record.ts';
 import { openContest } from '../contest.ts';
-import { type MigrationDeps, refusal, serve, waitUntil } from '../deps.ts';
+import { type MigrationDeps, serve, waitUntil } from '../deps.ts';
 import { probePort } from '../port-probe.ts';
 import { only, putBack, without } from '../spec-edits.ts';
 import { withoutIdleRouting } from './pool-edits.ts';
@@ -48,11 +48,8 @@ export async function returnRouted(
     await waitUntil(clock, answers, {
       withinMs: ANSWERS_WITHIN_MS,
       everyMs: 500,
-      otherwise: () =>
-        refusal(
-          'the old tool did not take the VIP',
-          'see its log, then run `holdfast migrate rollback`',
-        ),
+      problem: () => 'the old tool did not take the VIP',
+      hint: 'see its log, then run `holdfast migrate rollback`',
     });
   } catch (error) {
     printLine('the old tool has not taken over, so Holdfast keeps the VIP …');

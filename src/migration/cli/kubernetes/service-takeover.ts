@@ -37,9 +37,7 @@ export interface ServiceMove {
 }
 
 export async function currentSpec({ agent }: MigrationDeps): Promise<Spec> {
-  return parseSpecDocument(await agent.getSpec({ local: false }), {
-    unsupportedDataPath: () => null,
-  }).spec;
+  return parseSpecDocument(await agent.getSpec({ local: false })).spec;
 }
 
 export function poolNames(pools: readonly PoolSpec[] = []): MigratedPools {
@@ -192,11 +190,8 @@ export async function waitForSilence(
     };
     return waitUntil(clock, isSilent, {
       withinMs: silentWithinMs,
-      otherwise: () =>
-        refusal(
-          `${mac} still answers for ${vip.address}`,
-          'run this on that host, or remove the address there',
-        ),
+      problem: () => `${mac} still answers for ${vip.address}`,
+      hint: 'run this on that host, or remove the address there',
     });
   };
   while (vips.length > 0) await Promise.all(vips.splice(0, PROBES_AT_ONCE).map(silence));
@@ -225,7 +220,7 @@ async function waitForServices(
   await waitUntil(clock, isDone, {
     withinMs: WITHIN_MS,
     everyMs: 250,
-    otherwise: () =>
-      refusal(`Holdfast has not ${verb} ${abridged(missing)}`, 'see `holdfast events`'),
+    problem: () => `Holdfast has not ${verb} ${abridged(missing)}`,
+    hint: 'see `holdfast events`',
   });
 }

@@ -194,7 +194,8 @@ export class KubernetesTakeover {
     await waitUntil(this.#deps.clock, haveEnded, {
       withinMs: PODS_END_WITHIN_MS,
       everyMs: 200,
-      otherwise: () => refusal(problem, 'check the kubelets, and whatever deploys the old tool'),
+      problem: () => problem,
+      hint: 'check the kubelets, and whatever deploys the old tool',
     });
     return staticPods;
   }

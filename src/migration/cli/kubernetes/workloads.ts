@@ -131,8 +131,8 @@ export async function deleteWorkloads(
     await waitUntil(clock, async () => (await api.call('GET', path)) === null, {
       withinMs: 10_000,
       everyMs: 250,
-      otherwise: () =>
-        refusal(`${workload.file} still exists`, 'check its finalizers and whatever deploys it'),
+      problem: () => `${workload.file} still exists`,
+      hint: 'check its finalizers and whatever deploys it',
     });
   }
 }
