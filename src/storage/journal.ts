@@ -164,12 +164,8 @@ function endOf(part: Part | undefined): number {
 }
 
 async function readPart(part: Part, start: number, end: number): Promise<Uint8Array> {
-  const file = await open(part.path, 'r');
-  try {
-    const bytes = new Uint8Array(end - start);
-    const { bytesRead } = await file.read(bytes, 0, bytes.length, start - part.start);
-    return bytes.subarray(0, bytesRead);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(part.path, 'r');
+  const bytes = new Uint8Array(end - start);
+  const { bytesRead } = await file.read(bytes, 0, bytes.length, start - part.start);
+  return bytes.subarray(0, bytesRead);
 }

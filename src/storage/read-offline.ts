@@ -24,14 +24,10 @@ export type OfflineView =
 export async function readOffline(dir: string): Promise<OfflineView> {
   const identity = await readIdentity(dir);
   try {
-    const store = await openStore(dir, false);
-    try {
-      const { hard, snapshot, entries } = await readStore(store);
-      const committed = entries.filter((entry) => entry.index <= hard.commit);
-      return { kind: 'read', identity, hard, snapshot, entries, committed };
-    } finally {
-      await store.close();
-    }
+    await using store = await openStore(dir, false);
+    const { hard, snapshot, entries } = await readStore(store);
+    const committed = entries.filter((entry) => entry.index <= hard.commit);
+    return { kind: 'read', identity, hard, snapshot, entries, committed };
   } catch (error) {
     if (errorCode(error) === 'data-locked') return { kind: 'locked', identity };
     throw error;

@@ -49,7 +49,9 @@ export function readRecordLog(file: Uint8Array): RecordLog {
     parts.push(file.subarray(start + HEADER_BYTES, end));
     const type = file[start + 6] ?? 0;
     if (type === FULL || type === LAST) {
-      records.push(parts.length === 1 ? file.subarray(start + HEADER_BYTES, end) : joined(parts));
+      records.push(
+        parts.length === 1 ? file.subarray(start + HEADER_BYTES, end) : Buffer.concat(parts),
+      );
       parts = [];
     }
     at = end;
@@ -118,14 +120,4 @@ function isFollowed(file: Uint8Array, { start }: Fragment): boolean {
     if (next !== null && next.start === at && isWhole(file, next)) return true;
   }
   return false;
-}
-
-function joined(parts: readonly Uint8Array[]): Uint8Array {
-  const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
 }

@@ -21,19 +21,15 @@ export async function rewriteLog(
   lockWait: { readonly clock: Clock; readonly maxMs: number },
   renew: (found: StoreContents) => Snapshot,
 ): Promise<void> {
-  const store = await openUnlocked(dir, lockWait);
-  try {
-    const found = await readStore(store);
-    const snapshot = renew(found);
-    const { index, term } = snapshot.meta;
-    const { promiseMaxMs } = found.hard;
-    const hard: HardState = { term, vote: null, commit: index, promiseMaxMs };
-    const batch = store.batch();
-    for (const entry of found.entries) batch.del(entryKey(entry.index));
-    batch.put(snapshotKey, encodeSnapshot(snapshot));
-    batch.put(hardKey, encodeHardState(hard, index));
-    await batch.write({ sync: true });
-  } finally {
-    await store.close();
-  }
+  await using store = await openUnlocked(dir, lockWait);
+  const found = await readStore(store);
+  const snapshot = renew(found);
+  const { index, term } = snapshot.meta;
+  const { promiseMaxMs } = found.hard;
+  const hard: HardState = { term, vote: null, commit: index, promiseMaxMs };
+  const batch = store.batch();
+  for (const entry of found.entries) batch.del(entryKey(entry.index));
+  batch.put(snapshotKey, encodeSnapshot(snapshot));
+  batch.put(hardKey, encodeHardState(hard, index));
+  await batch.write({ sync: true });
 }
