@@ -61,7 +61,7 @@ export function sweep(options: SweepOptions = {}): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
   removeLinkTestRoutes();
   return [
-    ...sweepAddresses(socket),
+    ...sweepAddresses(),
     ...(kept.length > 0 || isSpreading ? limitEgress(kept) : removeResponder()),
     ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
     // The table of the `arp` family blocks ARP requests for VIPs on other links. That makes it part
@@ -96,7 +96,7 @@ export interface Swept {
  */
 export function sweepAfterAgent(dataDir: string): Swept {
   loadProgramIds(dataDir);
-  const vips = sweepVips();
+  const vips = sweepAddresses();
   const mute = recordedUnmanaged(dataDir);
   const kept = soleRecord(dataDir).left();
   const isSpreading = shouldGoOnSpreading(dataDir);
@@ -168,15 +168,6 @@ function sweepRelay(): string[] {
   return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
 }
 
-/**
- * Removes the VIPs that an agent has added, and any other copy of the same addresses, but nothing
- * else.
- */
-function sweepVips(): string[] {
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
-  return sweepAddresses(socket);
-}
-
 /** Removes these addresses, regardless of what configured them. */
 function sweepUnmanaged(addresses: readonly string[]): string[] {
   const found = listUnmanaged(addresses);
@@ -198,7 +189,8 @@ export function sweepIdle(): string[] {
     .map((index) => `empty clsact on ${names.get(index)}`);
 }
 
-function sweepAddresses(socket: NetlinkSocket): string[] {
+function sweepAddresses(): string[] {
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
   const ours = listOurs(socket);
   const addresses = ours.map(({ address }) => address);
   removeAddresses(socket, addresses);

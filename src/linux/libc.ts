@@ -224,11 +224,15 @@ export function interfaceName(index: number): string | null {
 
 /** Runs `action`, ignoring kernel errors in `errnos`. Returns whether it succeeded. */
 export function unless(errnos: readonly number[], action: () => void): boolean {
+  return resultUnless(errnos, () => void action()) !== null;
+}
+
+/** The result of `action`; null if the kernel refuses it with one of `errnos`. */
+export function resultUnless<T>(errnos: readonly number[], action: () => T): T | null {
   try {
-    action();
-    return true;
+    return action();
   } catch (error) {
-    if (error instanceof KernelError && errnos.includes(error.errno)) return false;
+    if (error instanceof KernelError && errnos.includes(error.errno)) return null;
     throw error;
   }
 }
@@ -255,4 +259,9 @@ export function withoutSignals<T>(action: () => T): T {
  */
 export function addressOf(bytes: Uint8Array): bigint {
   return koffi.address(bytes);
+}
+
+export function missingInterface(name: string): OperatingError {
+  const message = `interface ${name} does not exist`;
+  return new OperatingError({ code: 'interface-missing', message });
 }

@@ -5,19 +5,11 @@
 import type { CiliumReport } from '../../cluster/cilium-report.ts';
 import type { GuardStatus, StatusDocument } from '../../cluster/status/document.ts';
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
-import type { BaseChain } from '../../linux/host/inspection.ts';
-
-/**
- * A value, or why it is unknown. `cause` is set if the source of the value is missing, denied
- * access, crashed or timed out.
- */
-export type Found<T> =
-  | { readonly value: T }
-  | { readonly unknown: string; readonly cause?: 'missing' | 'refused' | 'crashed' | 'slow' };
+import type { BaseChain, Inspected } from '../../linux/host/inspection.ts';
 
 export interface AgentFacts {
   /** This node's view; null before `init` and `join`. */
-  readonly status: Found<StatusDocument | null>;
+  readonly status: Inspected<StatusDocument | null>;
   /** Whether this node's agent is running, even if it did not respond. */
   readonly agentRuns: boolean;
   /** Why a running agent did not respond; otherwise null. */
@@ -37,7 +29,7 @@ export interface DoctorFacts extends AgentFacts {
   readonly guards: GuardFacts;
   readonly missingCapabilities: readonly string[];
   /** How many bytes a process may lock in memory (RLIMIT_MEMLOCK); null for no limit. */
-  readonly lockableBytes: Found<number | null>;
+  readonly lockableBytes: Inspected<number | null>;
   readonly kernelRelease: string;
   readonly vips: readonly VipFacts[];
   readonly conntrack: {
@@ -70,9 +62,9 @@ export interface DoctorFacts extends AgentFacts {
   readonly ip6Forward: boolean;
   readonly ports: readonly PortFacts[];
   readonly peers: readonly PeerFacts[];
-  readonly clockSynchronized: Found<boolean>;
-  readonly disk: Found<DiskFacts>;
-  readonly certificates: Found<readonly CertificateFacts[]>;
+  readonly clockSynchronized: Inspected<boolean>;
+  readonly disk: Inspected<DiskFacts>;
+  readonly certificates: Inspected<readonly CertificateFacts[]>;
   /** The unit as systemd would read it, drop-ins appended; null where it is not installed. */
   readonly unit: { readonly path: string; readonly text: string } | null;
   readonly hasSystemd: boolean;
@@ -85,7 +77,7 @@ export interface DoctorFacts extends AgentFacts {
    * What `doctor` has found about steering around dead nodes; absent or null without a connection
    * to Kubernetes.
    */
-  readonly deadNodes?: Found<DeadNodeFacts> | null;
+  readonly deadNodes?: Inspected<DeadNodeFacts> | null;
 }
 
 export interface DeadNodeFacts {
@@ -137,7 +129,7 @@ export interface VipFacts {
   /** Why this host cannot hold it; null if it can. */
   readonly problem: string | null;
   /** The MACs of other hosts that reply to a probe for it; unknown if no probe could be sent. */
-  readonly answering: Found<readonly string[]>;
+  readonly answering: Inspected<readonly string[]>;
   /**
    * The settings under `net.ipv4.conf` or `net.ipv6.conf` that are in effect on the VIP's
    * interface. Each is the stronger of the interface's own value and that of `all`.
@@ -185,14 +177,14 @@ export interface CertificateFacts {
 
 export interface ForeignFacts {
   /** Base chains that are not ours, with their hook and policy. */
-  readonly chains: Found<readonly BaseChain[]>;
+  readonly chains: Inspected<readonly BaseChain[]>;
   /** The input chains that accept the member port and the frontends, as `FAMILY TABLE NAME`. */
   readonly openChains?: readonly string[];
   /**
    * For each interface with a VIP, how many eBPF programs other software has attached to it with
    * TCX, the kernel's hook for traffic control.
    */
-  readonly programs: Found<readonly { readonly interface: string; readonly count: number }[]>;
+  readonly programs: Inspected<readonly { readonly interface: string; readonly count: number }[]>;
   /** VIPs that another program has configured on this host, with their interface. */
   readonly addresses: readonly {
     readonly address: string;

@@ -13,10 +13,11 @@ import type { StatusDocument } from '../../cluster/status/document.ts';
 import type { Paths } from '../../config/paths.ts';
 import { proxyKind } from '../../linux/avoidance/host.ts';
 import { avoidScript } from '../../linux/avoidance/rules.ts';
+import type { Inspected } from '../../linux/host/inspection.ts';
 import { nftDryRun } from '../../linux/nftables/nft.ts';
 import { parseProxySettings } from '../../services/avoidance/proxy-settings.ts';
 import { httpGet, readProxyConfig } from '../../services/holder/proxy-probes.ts';
-import type { DeadNodeFacts, Found, SteeringFacts } from './facts.ts';
+import type { DeadNodeFacts, SteeringFacts } from './facts.ts';
 import { PATIENCE_MS } from './patience.ts';
 
 /** The timeout for a test connection. It leaves time for two retransmissions of the SYN. */
@@ -27,7 +28,7 @@ export async function gatherDeadNodes(
   context: Context,
   paths: Paths,
   document: StatusDocument,
-): Promise<Found<DeadNodeFacts> | null> {
+): Promise<Inspected<DeadNodeFacts> | null> {
   const status = await askLeader(context, paths);
   if (status === null) return document.services ? { unknown: 'the leader does not answer' } : null;
   if (!status.connected) return null;

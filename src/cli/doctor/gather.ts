@@ -5,7 +5,7 @@
 
 import { existsSync, readdirSync, readFileSync, statfsSync } from 'node:fs';
 import { open, rm } from 'node:fs/promises';
-import { availableParallelism, loadavg } from 'node:os';
+import { availableParallelism, loadavg, release } from 'node:os';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -14,7 +14,7 @@ import { probeTcp } from '../../base/tcp-probe.ts';
 import type { Context } from '../../cli-common/context.ts';
 import { announcementOf } from '../../cluster/spec/routing.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
-import type { StatusDocument } from '../../cluster/status/document.ts';
+import type { MemberStatus, StatusDocument } from '../../cluster/status/document.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import { readAgentConfigIfThere } from '../../config/agent-file.ts';
 import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, parseEndpoint } from '../../config/endpoint.ts';
@@ -28,7 +28,7 @@ import {
   conntrackUsage,
   foreignChains,
   foreignPrograms,
-  kernelRelease,
+  inspectAsync,
   linkSysctl,
   listenersOn,
   lockableBytes,
@@ -58,7 +58,7 @@ import type { Link, VipPlacement } from '../../vip/ports.ts';
 import { unmanagedOf, unmanagedRemedy } from '../../vip/unmanaged.ts';
 import { askAgent } from './agent.ts';
 import { apiServerOf } from './api-server.ts';
-import type { CertificateFacts, DiskFacts, DoctorFacts, Found, VipFacts } from './facts.ts';
+import type { CertificateFacts, DiskFacts, DoctorFacts, VipFacts } from './facts.ts';
 import { openChains } from './firewall.ts';
 import { gatherDeadNodes } from './gather-dead-nodes.ts';
 import { advertisedAddresses, kubeletPicksIpv6, routesOnlyIpv6 } from './kubelet.ts';
@@ -113,7 +113,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     patiently(
       context,
       'the disk',
-      found(() => measureDisk(clock, paths)),
+      inspectAsync(() => measureDisk(clock, paths)),
     ),
     canAskLeader
       ? patiently(context, 'the other nodes', gatherDeadNodes(context, paths, document)).catch(
@@ -153,7 +153,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     guards,
     missingCapabilities: agent.agentRuns ? [] : missingWithin(rights),
     lockableBytes: lockableBytes(),
-    kernelRelease: kernelRelease(),
+    kernelRelease: release(),
     vips,
     conntrack: conntrack(),
     ...(await kubeIpvsArp()),
@@ -167,7 +167,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
     peers,
     clockSynchronized: clockSynchronized(),
     disk,
-    certificates: await found(async () => certificates(paths)),
+    certificates: await inspectAsync(async () => certificates(paths)),
     unit,
     inPod: context.environment.watchdogFile !== undefined,
     hasSystemd: existsSync('/run/systemd/system'),
@@ -211,15 +211,6 @@ function missingWithin(rights: Rights): readonly string[] {
   return missingAmong(new Set([...rights].filter((name) => own.has(name))));
 }
 
-/** Turns a failure into an unknown fact, so that collection continues. */
-async function found<T>(action: () => Promise<T>): Promise<Found<T>> {
-  try {
-    return { value: await action() };
-  } catch (error) {
-    return { unknown: describeError(error) };
-  }
-}
-
 function readHost(clock: Clock): Host {
   using table = createAddressTable(clock);
   return { links: table.links(), ours: table.ours() };
@@ -257,7 +248,7 @@ async function askFor(
   if (link === null || !links.some(({ name, up }) => name === link && up)) {
     return { unknown: 'cannot probe: its interface is not up' };
   }
-  return found(async () => {
+  return inspectAsync(async () => {
     const packets = createPacketLink(clock, probeCodec);
     const answers = await packets.probe(link, { addresses: [address], waitMs: PROBE_MS });
     return answers.get(address) ?? [];
@@ -310,19 +301,14 @@ function isOnlyAddress(vip: Placed, vips: ReadonlySet<string>, links: readonly L
   return link !== undefined && !link.addresses.some(({ address }) => isOwn(address));
 }
 
-interface Peer {
-  readonly name: string;
-  readonly address: string;
-}
-
-function peersOf(document: StatusDocument | null): readonly Peer[] {
+function peersOf(document: StatusDocument | null): readonly MemberStatus[] {
   const members = withoutSpeakers(document?.members ?? []);
   return members.filter(({ name }) => name !== document?.self.name);
 }
 
 async function connectTo(
   clock: Clock,
-  { name, address }: Peer,
+  { name, address }: MemberStatus,
 ): Promise<DoctorFacts['peers'][number]> {
   const endpoint = parseEndpoint(address, DEFAULT_GRPC_PORT);
   if (endpoint === null) return { name, address, problem: 'not HOST:PORT' };
@@ -396,9 +382,7 @@ function ports(document: StatusDocument | null, config: AgentConfig | null): Doc
   return wanted.map(({ port, what }) => ({
     port,
     what,
-    listeners: listeners
-      .filter((each) => each.port === port)
-      .map(({ address, program }) => ({ address, program })),
+    listeners: listeners.filter((each) => each.port === port),
   }));
 }
 

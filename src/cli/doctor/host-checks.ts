@@ -1,8 +1,9 @@
 /** Evaluates the host's facts: fences, capabilities, kernel, clock and disk. Pure. */
 import { agentHints } from '../../base/agent-hints.ts';
 import { isDispensable } from '../../cluster/status/warnings.ts';
+import type { Inspected } from '../../linux/host/inspection.ts';
 import { type Check, fail, ok, warn } from './check.ts';
-import type { DoctorFacts, Found } from './facts.ts';
+import type { DoctorFacts } from './facts.ts';
 
 const MIB = 1024 * 1024;
 const DISK_FAIL_BYTES = 64 * MIB;
@@ -214,6 +215,6 @@ function mib(bytes: number): string {
 }
 
 /** The value, or null where it is not known. */
-export function known<T>(found: Found<T>): T | null {
+export function known<T>(found: Inspected<T>): T | null {
   return 'value' in found ? found.value : null;
 }

@@ -1,5 +1,6 @@
 /** The node's file listing, systemd unit, log and metrics. */
 import { readFileSync } from 'node:fs';
+import { release } from 'node:os';
 import { dirname } from 'node:path';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { readBounded } from '../../cli-common/terminal.ts';
@@ -7,7 +8,6 @@ import { readAgentConfig } from '../../config/agent-file.ts';
 import { DEFAULT_HTTP_PORT, formatEndpoint, parseEndpoint } from '../../config/endpoint.ts';
 import type { Paths } from '../../config/paths.ts';
 import { version } from '../../config/version.ts';
-import { kernelRelease } from '../../linux/host/inspection.ts';
 import { runTool } from '../../linux/process/tool.ts';
 import { MAX_PART } from './bundle.ts';
 import { redactUnit } from './redact.ts';
@@ -31,7 +31,7 @@ const LOOPBACK: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::
 export function readVersions(): Promise<string> {
   return sections([
     ['Holdfast', () => `${version}, Node.js ${process.version} for ${process.arch}`],
-    ['kernel', kernelRelease],
+    ['kernel', release],
     ['system', () => readFileSync('/etc/os-release', 'utf8')],
     command('systemctl', '--version'),
     command('systemd-detect-virt'),

@@ -6,14 +6,13 @@
 
 import { assert } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
 import { mappedBytes } from '../../base/ip.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
-import { interfaceName } from '../libc.ts';
+import { interfaceName, missingInterface } from '../libc.ts';
 import { u32 } from '../netlink/message.ts';
 import { hasAnyAddress, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
@@ -249,10 +248,7 @@ export class EbpfFence implements HostFence {
       vips.map((vip) => {
         const link = links.find(({ name }) => name === vip.interface);
         if (link !== undefined) return link.index;
-        throw new OperatingError({
-          code: 'interface-missing',
-          message: `interface ${vip.interface} does not exist`,
-        });
+        throw missingInterface(vip.interface);
       }),
     );
   }

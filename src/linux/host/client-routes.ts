@@ -19,7 +19,7 @@ import {
 } from '../constants.ts';
 import { Errno, interfaceName, KernelError } from '../libc.ts';
 import { attribute, decodeAttributes, u32 } from '../netlink/message.ts';
-import { HEADER_BYTES, listRules } from '../netlink/routing-rules.ts';
+import { afOf, HEADER_BYTES, listRules } from '../netlink/routing-rules.ts';
 import {
   type AddressRow,
   AF_INET,
@@ -227,7 +227,8 @@ async function destinationsIn(
   family: IpFamily,
   table: number,
 ): Promise<readonly Uint8Array[]> {
-  const header = headerFor(family);
+  const header = Buffer.alloc(HEADER_BYTES);
+  header.writeUInt8(afOf(family), 0);
   header.writeUInt8(RTN_UNICAST, 7);
   const payload = Buffer.concat([header, attribute(RTA_TABLE, u32(table))]);
   const what = `list the routes of table ${table}`;
@@ -243,10 +244,4 @@ async function destinationsIn(
     if (!(error instanceof KernelError && error.errno === Errno.ENOENT)) throw error;
   }
   return found;
-}
-
-function headerFor(family: IpFamily): Buffer {
-  const header = Buffer.alloc(HEADER_BYTES);
-  header.writeUInt8(family === 4 ? AF_INET : AF_INET6, 0);
-  return header;
 }

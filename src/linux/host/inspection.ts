@@ -3,9 +3,9 @@
  * changes nothing. Anything loaded as a test is released when the process exits.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
-import { release } from 'node:os';
 import { basename } from 'node:path';
 import { describeError, errorCode } from '../../base/errors.ts';
+import { formatIp } from '../../base/ip.ts';
 import { optionalText } from '../../base/optional-files.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import { queryTcx, Tcx } from '../bpf/syscall.ts';
@@ -37,7 +37,7 @@ function inspect<T>(action: () => T): Inspected<T> {
   }
 }
 
-async function inspectAsync<T>(action: () => Promise<T>): Promise<Inspected<T>> {
+export async function inspectAsync<T>(action: () => Promise<T>): Promise<Inspected<T>> {
   try {
     return { value: await action() };
   } catch (error) {
@@ -59,10 +59,6 @@ export function lockableBytes(): Inspected<number | null> {
 export function conntrackUsage(): { readonly count: number; readonly max: number } | null {
   const [count, max] = ['count', 'max'].map((it) => sysctl([`net/netfilter/nf_conntrack_${it}`]));
   return count == null || max == null ? null : { count, max };
-}
-
-export function kernelRelease(): string {
-  return release();
 }
 
 /** Whether the kernel counts its clock as synchronised by a time daemon (adjtimex(2)). */
@@ -128,20 +124,8 @@ function listeningSockets(table: string, ports: readonly number[]): ListeningSoc
     const [hex = '', portHex = ''] = local.split(':');
     const port = Number.parseInt(portHex, 16);
     if (state !== TCP_LISTEN || !ports.includes(port)) return [];
-    return [{ port, address: addressText(hex), inode }];
+    return [{ port, address: formatIp(Buffer.from(hex, 'hex').swap32()), inode }];
   });
-}
-
-/** Decodes an address from /proc/net/tcp, where each 32-bit word is in the host's byte order. */
-function addressText(hex: string): string {
-  const words = hex.match(/.{8}/g) ?? [];
-  const bytes = words.flatMap((word) => [...Buffer.from(word, 'hex')].reverse());
-  if (bytes.every((byte) => byte === 0)) return bytes.length === 4 ? '0.0.0.0' : '::';
-  if (bytes.length === 4) return bytes.join('.');
-  const groups = Array.from({ length: 8 }, (_, i) =>
-    (((bytes[2 * i] ?? 0) << 8) | (bytes[2 * i + 1] ?? 0)).toString(16),
-  );
-  return new URL(`http://[${groups.join(':')}]`).hostname.slice(1, -1);
 }
 
 /** For each of these socket inodes, the name of the program that has the socket open. */

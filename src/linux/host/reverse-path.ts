@@ -13,7 +13,7 @@ import type { VipPlacement } from '../../vip/ports.ts';
 import { defaultRoute } from '../netlink/address-table.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
-import { changeSetting, readSetting } from './sysctls.ts';
+import { changeSetting, settingOf } from './sysctls.ts';
 
 /**
  * Values of `rp_filter` (ip-sysctl in the kernel docs). The kernel uses the higher of the
@@ -29,9 +29,9 @@ const LOOSE = 2;
 export function setLooseRpFilter(vips: readonly VipPlacement[]): void {
   const links = vips.filter(({ address }) => !address.includes(':')).map((vip) => vip.interface);
   if (links.length === 0) return;
-  const forAll = settingOf('all');
+  const forAll = modeOf('all');
   for (const link of new Set([...links, ...defaultLink()])) {
-    if (Math.max(forAll, settingOf(link)) === STRICT) set(link);
+    if (Math.max(forAll, modeOf(link)) === STRICT) set(link);
   }
 }
 
@@ -43,14 +43,8 @@ function defaultLink(): readonly string[] {
 
 const nameOf = (link: string): string => `net/ipv4/conf/${link}/rp_filter`;
 
-function settingOf(link: string): number {
-  try {
-    return Number(readSetting(nameOf(link)));
-  } catch {
-    // The interface no longer exists.
-    return 0;
-  }
-}
+/** The mode of `rp_filter`; 0 if the interface no longer exists. */
+const modeOf = (link: string): number => Number(settingOf(nameOf(link)));
 
 function set(link: string): void {
   try {

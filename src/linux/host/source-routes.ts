@@ -10,7 +10,7 @@
 
 import { closeSync } from 'node:fs';
 import { ipBytes } from '../../base/ip.ts';
-import { RTN_LOCAL } from '../constants.ts';
+import { RTA_DST, RTA_OIF, RTN_LOCAL } from '../constants.ts';
 import { Errno, interfaceIndex, unless } from '../libc.ts';
 import { attribute, u32 } from '../netlink/message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -22,9 +22,7 @@ export const SOURCE_DEVICE = 'holdfast-src';
 /** linux/rtnetlink.h */
 const RTM_NEWROUTE = 24;
 const RTM_DELROUTE = 25;
-const RTA_DST = 1;
 const RTA_SRC = 2;
-const RTA_OIF = 4;
 const RTA_PREFSRC = 7;
 const RT_TABLE_LOCAL = 255;
 const RTPROT_STATIC = 4;

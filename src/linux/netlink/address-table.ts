@@ -12,12 +12,17 @@
  * otherwise, because the kernel lists host-scope addresses first.
  */
 import type { Clock } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
 import { type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { AddressTable, DefaultRoute, Link, VipPlacement } from '../../vip/ports.ts';
 import { hasBondWithPortMacs, portMacsBelow } from '../host/bonds.ts';
 import { changeSettingAtOnce, readSetting } from '../host/sysctls.ts';
-import { Errno, interfaceIndex, interfaceName as nameOfInterface, unless } from '../libc.ts';
+import {
+  Errno,
+  interfaceIndex,
+  missingInterface,
+  interfaceName as nameOfInterface,
+  unless,
+} from '../libc.ts';
 import { watchKernel } from './kernel-events.ts';
 import { carriersOf } from './link-carriers.ts';
 import { withOnLinkPrefixes } from './on-link.ts';
@@ -178,12 +183,7 @@ interface Layout {
 
 function layoutOf(name: string, all: readonly AddressRow[]): Layout {
   const index = interfaceIndex(name);
-  if (index === 0) {
-    throw new OperatingError({
-      code: 'interface-missing',
-      message: `interface ${name} does not exist`,
-    });
-  }
+  if (index === 0) throw missingInterface(name);
   const rows = all.filter((row) => row.index === index && isIpv4(row.address));
   const first = rows.findIndex((row) => !isOurs(row) && row.scope === SCOPE_GLOBAL);
   const scope = first < 0 ? SCOPE_HOST : SCOPE_GLOBAL;

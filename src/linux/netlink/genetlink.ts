@@ -71,11 +71,7 @@ export class GenericNetlink {
     this.#socket.close();
   }
 
-  #enclose({ command, attributes, what }: GenericRequest): {
-    type: number;
-    payload: Buffer;
-    what: string;
-  } {
+  #enclose({ command, attributes, what }: GenericRequest): NetlinkRequest {
     const payload = envelope(command, this.#version, attributes);
     return { type: this.#family, payload, what };
   }

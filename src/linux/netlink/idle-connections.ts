@@ -49,18 +49,14 @@ export async function endIdle(
   idle.sort((one, other) => other.seconds - one.seconds);
   const elsewhere: Connection[] = [];
   let ended = 0;
-  const sockets = new SocketDiag();
-  try {
-    for (const { connection } of idle) {
-      if (ended >= limit.connections) break;
-      const { client, to, answers, returnsTo } = connection;
-      const isHere = sockets.destroy(answers, returnsTo) || sockets.destroy(client, to);
-      if (!isHere && !mayNudge) continue;
-      if (!isHere) elsewhere.push(connection);
-      ended++;
-    }
-  } finally {
-    sockets.close();
+  using sockets = new SocketDiag();
+  for (const { connection } of idle) {
+    if (ended >= limit.connections) break;
+    const { client, to, answers, returnsTo } = connection;
+    const isHere = sockets.destroy(answers, returnsTo) || sockets.destroy(client, to);
+    if (!isHere && !mayNudge) continue;
+    if (!isHere) elsewhere.push(connection);
+    ended++;
   }
   if (elsewhere.length > 0) await intercept?.(elsewhere);
   await endElsewhere(conntrack, elsewhere);

@@ -1,6 +1,6 @@
 /** The kernel's neighbor table (ARP and NDP), over rtnetlink. */
 import { parseIp } from '../../base/ip.ts';
-import { Errno, unless } from '../libc.ts';
+import { Errno, resultUnless, unless } from '../libc.ts';
 import { attribute, decodeAttributes } from './message.ts';
 import { AF_INET, AF_INET6 } from './rtnetlink.ts';
 import { type NetlinkSocket, NLM_F_CREATE, NLM_F_REPLACE } from './socket.ts';
@@ -63,12 +63,9 @@ export function resolveNeighbor(socket: NetlinkSocket, index: number, address: s
 }
 
 function lookUp(socket: NetlinkSocket, index: number, address: string): Buffer | null {
-  const request = { type: RTM_GETNEIGH, payload: requestFor(index, address, 0) };
-  let entry: Buffer | null = null;
-  unless([Errno.ENOENT, Errno.ENODEV, Errno.EINVAL], () => {
-    entry = socket.ask({ ...request, what: 'look up a neighbor' })?.payload ?? null;
-  });
-  return entry;
+  const payload = requestFor(index, address, 0);
+  const ask = () => socket.ask({ type: RTM_GETNEIGH, payload, what: 'look up a neighbor' });
+  return resultUnless([Errno.ENOENT, Errno.ENODEV, Errno.EINVAL], ask)?.payload ?? null;
 }
 
 function requestFor(index: number, address: string, flags: number): Buffer {

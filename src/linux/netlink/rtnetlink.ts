@@ -13,7 +13,7 @@ import {
   RTM_F_FIB_MATCH,
   RTM_GETROUTE,
 } from '../constants.ts';
-import { Errno, unless } from '../libc.ts';
+import { Errno, resultUnless } from '../libc.ts';
 import {
   attribute,
   cString,
@@ -132,16 +132,8 @@ export function listLinks(socket: NetlinkSocket): LinkRow[] {
     Buffer.alloc(16),
     attribute(IFLA_EXT_MASK, u32(RTEXT_FILTER_SKIP_STATS)),
   ]);
-  const rows: LinkRow[] = [];
-  for (const { payload: bytes } of socket.dump({
-    type: RTM_GETLINK,
-    payload,
-    what: 'list links',
-  })) {
-    const row = decodeLink(bytes);
-    if (row !== null) rows.push(row);
-  }
-  return rows;
+  const links = socket.dump({ type: RTM_GETLINK, payload, what: 'list links' });
+  return links.flatMap((link) => decodeLink(link.payload) ?? []);
 }
 
 /** Reads one link, which is far cheaper than listing those of many pods. Null if it is gone. */
@@ -150,12 +142,9 @@ export function linkAt(socket: NetlinkSocket, index: number): LinkRow | null {
   // struct ifinfomsg
   const payload = Buffer.alloc(16);
   payload.writeInt32LE(index, 4);
-  let row: LinkRow | null = null;
-  unless([Errno.ENODEV], () => {
-    const answer = socket.ask({ type: RTM_GETLINK, payload, what: 'read a link' });
-    row = answer ? decodeLink(answer.payload) : null;
-  });
-  return row;
+  const request = { type: RTM_GETLINK, payload, what: 'read a link' };
+  const answer = resultUnless([Errno.ENODEV], () => socket.ask(request));
+  return answer && decodeLink(answer.payload);
 }
 
 /** Decodes RTM_NEWLINK: struct ifinfomsg and attributes. Null if it is truncated. */
@@ -255,12 +244,8 @@ export function lookUpRoute(
     attribute(RTA_DST, destination),
     ...(index === null ? [] : [attribute(RTA_OIF, u32(index))]),
   ]);
-  let route: Buffer | null = null;
-  unless(NO_ROUTE, () => {
-    const answer = socket.ask({ type: RTM_GETROUTE, payload, what: 'look up a route' });
-    route = answer?.payload ?? null;
-  });
-  return route;
+  const request = { type: RTM_GETROUTE, payload, what: 'look up a route' };
+  return resultUnless(NO_ROUTE, () => socket.ask(request))?.payload ?? null;
 }
 
 const NO_ROUTE = [Errno.ENETUNREACH, Errno.EHOSTUNREACH, Errno.EACCES, Errno.EINVAL, Errno.ENODEV];

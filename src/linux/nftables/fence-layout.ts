@@ -1,9 +1,9 @@
 /** What the nftables fence must guard, and how that differs from what it guarded before. Pure. */
-import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
 import type { Relayed } from '../fence/host-fence.ts';
+import { missingInterface } from '../libc.ts';
 import { linksOf } from './fence-rules.ts';
 
 /** The inputs of the fence's rules. */
@@ -27,12 +27,8 @@ export function layoutOf(
   relayed: Relayed,
 ): Layout {
   const names = linksOf(places);
-  for (const name of names.filter((each) => !indexOf.has(each))) {
-    throw new OperatingError({
-      code: 'interface-missing',
-      message: `interface ${name} does not exist`,
-    });
-  }
+  const missing = names.find((name) => !indexOf.has(name));
+  if (missing !== undefined) throw missingInterface(missing);
   return { places, links: linksKey(names, indexOf), relayed };
 }
 

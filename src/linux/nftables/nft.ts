@@ -9,7 +9,7 @@ import { assert } from '../../base/assert.ts';
 import type { OperatingError } from '../../base/errors.ts';
 import { inOwnTurn } from '../../base/slices.ts';
 import { NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE } from '../constants.ts';
-import { check, closeFd, createMemoryFile, Errno, unless } from '../libc.ts';
+import { check, closeFd, createMemoryFile, Errno, resultUnless, unless } from '../libc.ts';
 import {
   attribute,
   cString,
@@ -243,19 +243,14 @@ export function hasTable(socket: NetlinkSocket, family: NftFamily, name = TABLE)
  * a new handle, so a changed handle shows that the table was replaced.
  */
 export function tableHandle(socket: NetlinkSocket, family: NftFamily, name: string): bigint | null {
-  let handle: bigint | null = null;
-  unless(ABSENT, () => {
-    const attributes = socket.ask(tableQuery(family, name))?.payload.subarray(4);
-    if (attributes === undefined) return;
-    handle = decodeAttributes(attributes).get(NFTA_TABLE_HANDLE)?.readBigUInt64BE(0) ?? null;
-  });
-  return handle;
+  const table = resultUnless(ABSENT, () => socket.ask(tableQuery(family, name)));
+  const attributes = table && decodeAttributes(table.payload.subarray(4));
+  return attributes?.get(NFTA_TABLE_HANDLE)?.readBigUInt64BE(0) ?? null;
 }
 
 function tableQuery(family: NftFamily, name: string): NetlinkRequest {
   // struct nfgenmsg: family, version, resource id.
-  const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
-  const payload = Buffer.concat([header, attribute(NFTA_TABLE_NAME, cString(name))]);
+  const payload = namesPayload(family, { [NFTA_TABLE_NAME]: name });
   return { type: NFT_MSG_GETTABLE, payload, what: `look for the nft table ${family} ${name}` };
 }
 
@@ -266,11 +261,7 @@ export function hasChain(
   table: string,
   name: string,
 ): boolean {
-  const payload = Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_CHAIN_TABLE, cString(table)),
-    attribute(NFTA_CHAIN_NAME, cString(name)),
-  ]);
+  const payload = namesPayload(family, { [NFTA_CHAIN_TABLE]: table, [NFTA_CHAIN_NAME]: name });
   const what = `look for the nft chain ${name}`;
   return unless(ABSENT, () => socket.acknowledge({ type: NFT_MSG_GETCHAIN, payload, what }));
 }
@@ -298,10 +289,7 @@ export function listChains(socket: NetlinkSocket, family: NftFamily, table: stri
 
 /** The names of the sets of a table, which must exist. */
 export function listSets(socket: NetlinkSocket, family: NftFamily, table: string): Set<string> {
-  const payload = Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_SET_TABLE, cString(table)),
-  ]);
+  const payload = namesPayload(family, { [NFTA_SET_TABLE]: table });
   const messages = socket.dump({
     type: NFT_MSG_GETSET,
     payload,
@@ -344,12 +332,9 @@ export function readCounter(
     counterQuery(family, table),
     attribute(NFTA_OBJ_NAME, cString(name)),
   ]);
-  let packets = 0;
-  unless([Errno.ENOENT], () => {
-    const reply = socket.ask({ type: NFT_MSG_GETOBJ, payload, what: `read the counter ${name}` });
-    if (reply) packets = decodeCounter(reply.payload)?.[1] ?? 0;
-  });
-  return packets;
+  const request = { type: NFT_MSG_GETOBJ, payload, what: `read the counter ${name}` };
+  const reply = resultUnless([Errno.ENOENT], () => socket.ask(request));
+  return (reply && decodeCounter(reply.payload)?.[1]) ?? 0;
 }
 
 /** The packet counts of a table's named counters. */
@@ -388,24 +373,17 @@ export function setKeys(family: NftFamily, set: string, table: string): Buffer[]
 
 /** The payload of a request about all elements of a set. */
 export function elementsQuery(family: NftFamily, set: string, table: string): Buffer {
-  return Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_LIST_TABLE, cString(table)),
-    attribute(NFTA_LIST_SET, cString(set)),
-  ]);
+  return namesPayload(family, { [NFTA_LIST_TABLE]: table, [NFTA_LIST_SET]: set });
 }
 
 function elementLists(family: NftFamily, set: string, table: string): Buffer[] {
   const payload = elementsQuery(family, set, table);
-  const what = `read the nft set ${set}`;
-  let lists: Buffer[] = [];
+  const request = { type: NFT_MSG_GETSETELEM, payload, what: `read the nft set ${set}` };
   // Another program may have flushed the ruleset. A missing set counts as empty.
-  unless([Errno.ENOENT], () => {
-    lists = querySocket()
-      .dump({ type: NFT_MSG_GETSETELEM, payload, what })
-      .flatMap((it) => decodeAttributes(it.payload.subarray(4)).get(NFTA_LIST_ELEMENTS) ?? []);
-  });
-  return lists;
+  const messages = resultUnless([Errno.ENOENT], () => querySocket().dump(request)) ?? [];
+  return messages.flatMap(
+    (it) => decodeAttributes(it.payload.subarray(4)).get(NFTA_LIST_ELEMENTS) ?? [],
+  );
 }
 
 /**
@@ -414,4 +392,10 @@ function elementLists(family: NftFamily, set: string, table: string): Buffer[] {
  */
 export function oneOf(values: readonly string[]): string {
   return values.length === 1 ? values.join() : `{ ${values.join(', ')} }`;
+}
+
+/** The payload of an nftables message whose attributes are names, keyed by their type. */
+export function namesPayload(family: NftFamily, names: Readonly<Record<number, string>>): Buffer {
+  const attributes = Object.entries(names).map(([type, name]) => attribute(+type, cString(name)));
+  return Buffer.concat([Uint8Array.of(NftFamily[family], 0, 0, 0), ...attributes]);
 }

@@ -4,12 +4,12 @@
  */
 import { NFTA_RULE_CHAIN, NFTA_RULE_TABLE } from '../constants.ts';
 import { Errno, unless } from '../libc.ts';
-import { attribute, cString } from '../netlink/message.ts';
 import type { NetlinkRequest } from '../netlink/socket.ts';
 import {
   elementsQuery,
   NFTA_TABLE_NAME,
   NftFamily,
+  namesPayload,
   nft,
   querySocket,
   removeTable,
@@ -32,8 +32,7 @@ const NFT_MSG_DELSETELEM = (NFNL_SUBSYS_NFTABLES << 8) | 14;
  */
 export function deleteTable(family: NftFamily, name = TABLE): string[] {
   if (!tableExists(family, name)) return [];
-  const header = Uint8Array.of(NftFamily[family], 0, 0, 0);
-  const payload = Buffer.concat([header, attribute(NFTA_TABLE_NAME, cString(name))]);
+  const payload = namesPayload(family, { [NFTA_TABLE_NAME]: name });
   const description = `nft table ${family} ${name}`;
   commit({ type: NFT_MSG_DELTABLE, payload, what: `delete the ${description}` });
   return [description];
@@ -65,11 +64,7 @@ export function flushSet(family: NftFamily, set: string, table = TABLE): void {
 
 /** Deletes a chain's rules, and blocks until that is done. A missing chain is not an error. */
 export function flushChain(family: NftFamily, chain: string, table: string): void {
-  const payload = Buffer.concat([
-    Uint8Array.of(NftFamily[family], 0, 0, 0),
-    attribute(NFTA_RULE_TABLE, cString(table)),
-    attribute(NFTA_RULE_CHAIN, cString(chain)),
-  ]);
+  const payload = namesPayload(family, { [NFTA_RULE_TABLE]: table, [NFTA_RULE_CHAIN]: chain });
   commit({ type: NFT_MSG_DELRULE, payload, what: `flush the nft chain ${chain}` });
 }
 

@@ -9,7 +9,7 @@
  */
 import { ftruncateSync, readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs';
 import { assert } from '../../base/assert.ts';
-import type { Millis } from '../../base/clock.ts';
+import { type Millis, sleep } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import { inOwnTurn, turnClock } from '../../base/slices.ts';
 import { check, closeFd, createMemoryFile, makePipe, writeBytes } from '../libc.ts';
@@ -217,9 +217,7 @@ function waitSync(isDone: () => boolean): boolean {
 async function wait(isDone: () => boolean): Promise<void> {
   const clock = turnClock();
   const deadline = clock.now() + PATIENT_TIMEOUT_MS;
-  while (!isDone() && clock.now() < deadline) {
-    await new Promise<void>((resolve) => clock.after(POLL_UPDATE_MS, resolve));
-  }
+  while (!isDone() && clock.now() < deadline) await sleep(clock, POLL_UPDATE_MS);
 }
 
 /** The process groups of the keepers in this network namespace. */

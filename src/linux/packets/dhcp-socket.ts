@@ -9,7 +9,7 @@ import {
   Ethertype,
   type FilterStep,
   listenOn,
-  openPacketSocket,
+  openConfigured,
   sendFrame,
 } from './packet-socket.ts';
 
@@ -46,13 +46,7 @@ export interface DhcpSocket {
 }
 
 export function openDhcpSocket({ index }: Link): DhcpSocket {
-  const fd = openPacketSocket();
-  try {
-    listenOn(fd, index, ETH_P_ALL, TO_CLIENT_PORT);
-  } catch (error) {
-    closePacketSocket(fd);
-    throw error;
-  }
+  const fd = openConfigured((fd) => listenOn(fd, index, ETH_P_ALL, TO_CLIENT_PORT));
   const buffer = Buffer.alloc(MAX_FRAME_BYTES);
   return {
     send(frame) {

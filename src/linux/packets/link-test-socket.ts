@@ -16,7 +16,7 @@ import {
   type FilterStep,
   FRAME_BYTES,
   listenOnAll,
-  openPacketSocket,
+  openConfigured,
   received,
   SOL_PACKET,
   sendFrame,
@@ -137,18 +137,14 @@ function changeRoutes(type: number, flags: number): void {
 }
 
 function openSocket(): LinkTestSocket {
-  const fd = openPacketSocket();
-  try {
+  const fd = openConfigured((fd) => {
     check(setSocketOption(fd, SOL_PACKET, PACKET_QDISC_BYPASS, u32(1), 4), 'bypass the qdisc');
     // In a user namespace, the kernel refuses these options. That is ignored, because the default
     // buffer sizes are enough for a few dozen members.
     for (const option of [SO_SNDBUFFORCE, SO_RCVBUFFORCE])
       setSocketOption(fd, SOL_SOCKET, option, u32(BUFFER_BYTES), 4);
     listenOnAll(fd, toServerAddress());
-  } catch (error) {
-    closePacketSocket(fd);
-    throw error;
-  }
+  });
   return {
     mtuOf(name) {
       const request = Buffer.alloc(IFREQ_BYTES);

@@ -9,6 +9,7 @@ import { parseIp } from '../../base/ip.ts';
 import { IPPROTO_RAW } from '../constants.ts';
 import { closeFd, sendTo, socket } from '../libc.ts';
 import { AF_INET, AF_INET6 } from '../netlink/rtnetlink.ts';
+import { socketAddress } from '../sockets/socket-address.ts';
 import { encodeSegment, TcpFlag } from './self-test-packets.ts';
 
 /** SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK */
@@ -39,16 +40,8 @@ export function nudge(connections: readonly Silent[]): void {
       sequence: 0,
       acknowledges: 0,
     });
-    const where = socketAddress(isV4, client.address);
+    const where = socketAddress(client.address, 0);
     sendTo(fd, packet, packet.length, 0, where, where.length);
   }
   closeFd(fd);
-}
-
-/** struct sockaddr_in or sockaddr_in6, without a port. */
-function socketAddress(isV4: boolean, address: string): Buffer {
-  const bytes = Buffer.alloc(isV4 ? 16 : 28);
-  bytes.writeUInt16LE(isV4 ? AF_INET : AF_INET6, 0);
-  bytes.set(parseIp(address) ?? [], isV4 ? 4 : 8);
-  return bytes;
 }

@@ -23,6 +23,7 @@ import {
   forget,
   fromOwnNetwork,
   listenOn,
+  openConfigured,
   openPacketSocket,
   received,
   sendFrame,
@@ -92,14 +93,7 @@ class Listeners {
 }
 
 function openListener(index: number, ethertype: number, filter: readonly FilterStep[]): number {
-  const listener = openPacketSocket();
-  try {
-    listenOn(listener, index, ethertype, filter);
-    return listener;
-  } catch (error) {
-    closePacketSocket(listener);
-    throw error;
-  }
+  return openConfigured((fd) => listenOn(fd, index, ethertype, filter));
 }
 
 /**

@@ -228,3 +228,15 @@ function setFilter(fd: number, program: Buffer, steps: number): number {
   // collector from freeing it before the system call has returned.
   return program.length > 0 ? result : -1;
 }
+
+/** Opens a packet socket for `setUp` to configure, and closes it if that fails. */
+export function openConfigured(setUp: (fd: number) => void): number {
+  const fd = openPacketSocket();
+  try {
+    setUp(fd);
+    return fd;
+  } catch (error) {
+    closePacketSocket(fd);
+    throw error;
+  }
+}

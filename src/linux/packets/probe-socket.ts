@@ -12,7 +12,7 @@ import {
   type FilterStep,
   FRAME_BYTES,
   listenOnAll,
-  openPacketSocket,
+  openConfigured,
   sendFrame,
   WITHOUT_VLAN_ID,
 } from './packet-socket.ts';
@@ -69,16 +69,12 @@ export interface ProbeSocket {
 }
 
 export function openProbeSocket(): ProbeSocket {
-  const fd = openPacketSocket();
-  try {
+  const fd = openConfigured((fd) => {
     // The filter drops frames with a VLAN ID. That loses no reply from one of this host's own
     // VLANs, because the socket receives such a frame again, without its tag, on the VLAN's
     // interface.
     listenOnAll(fd, [...WITHOUT_VLAN_ID, ...REPLIES]);
-  } catch (error) {
-    closePacketSocket(fd);
-    throw error;
-  }
+  });
   return {
     send: (index, frame) => sendFrame(fd, index, frame) === null,
     receive: () => arrivals(fd),

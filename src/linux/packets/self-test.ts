@@ -8,7 +8,7 @@
  * address gets a virtual server on the frontend's port.
  */
 
-import type { Clock, Millis } from '../../base/clock.ts';
+import { type Clock, type Millis, sleep } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { type AddressPort, hostPort, type IpFamily, ipFamily, parseIp } from '../../base/ip.ts';
 import type { Prng } from '../../base/prng.ts';
@@ -307,7 +307,7 @@ class TunSelfTest implements SelfTest {
       if (isDone()) return true;
       const answer = answerTo(device, syn);
       if (answer !== null) return answer;
-      await new Promise<void>((resolve) => void clock.after(POLL_EVERY_MS, resolve));
+      await sleep(clock, POLL_EVERY_MS);
       this.#requireOpen();
     }
   }

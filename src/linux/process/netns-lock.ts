@@ -19,7 +19,7 @@ import { socketDescriptor } from './peer-cred.ts';
 
 const NAME = 'holdfast-agent';
 
-export interface NamespaceLock {
+export interface NamespaceLock extends Disposable {
   release(): void;
 }
 
@@ -34,7 +34,8 @@ export async function lockNamespace(): Promise<NamespaceLock> {
     server.close();
     throw alreadyRunning();
   }
-  return { release: () => void server.close() };
+  const release = (): void => void server.close();
+  return { release, [Symbol.dispose]: release };
 }
 
 /** Whether a process has the lock: an agent that is starting, running or stopping. */

@@ -14,6 +14,7 @@ import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
 import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
+import type { RelayMember as PlannedMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { macKey } from '../bpf/fence-program.ts';
@@ -61,23 +62,10 @@ import {
   ORDER_TABLES_MAX,
 } from './maps.ts';
 
-export interface RelayMember {
-  readonly address: string;
-  /** Whether the member accepts new connections. */
-  readonly fresh: boolean;
-  /** Whether the member is offered a new connection after all `fresh` members have declined it. */
-  readonly isReserve?: boolean;
-  /** Whether the member may still have existing connections, and so is offered their packets. */
-  readonly alive: boolean;
-  /**
-   * Whether the member is offered a packet only after all others. That is for a member which might
-   * fail to return a packet that it does not serve, so that members after it would never get the
-   * packet.
-   */
-  readonly isLast?: boolean;
-  /** The member's MACs. A client that sends from one of them is not relayed to this member. */
-  readonly macs?: readonly string[];
-}
+export type RelayMember = Pick<
+  PlannedMember,
+  'address' | 'fresh' | 'isReserve' | 'alive' | 'isLast' | 'macs'
+>;
 
 /** A frontend: one VIP and port. */
 export interface RelayEnd extends Endpoint {

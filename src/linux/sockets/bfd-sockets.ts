@@ -3,18 +3,8 @@ import { createSocket, type Socket } from 'node:dgram';
 import { canonicalIp, splitZone } from '../../base/ip.ts';
 import { intBetween, prng } from '../../base/prng.ts';
 import { hashOf } from '../../base/rendezvous.ts';
-import { SO_ATTACH_FILTER, SOL_SOCKET } from '../constants.ts';
-import {
-  addressOf,
-  bind,
-  check,
-  closeFd,
-  Errno,
-  KernelError,
-  lastErrno,
-  sendTo,
-  setSocketOption,
-} from '../libc.ts';
+import { bind, check, closeFd, Errno, KernelError, lastErrno, sendTo } from '../libc.ts';
+import { attachFilter } from '../packets/packet-socket.ts';
 import { MAX_TTL, scopedAddress, withRoutingSocket } from './routing-socket.ts';
 
 const SINGLE_HOP_PORT = 3784;
@@ -25,7 +15,7 @@ const MAX_BIND_ATTEMPTS = 100;
  * A socket filter adds this to an offset in order to count from the start of the IP header
  * (linux/filter.h).
  */
-const SKF_NET_OFF = -0x100000;
+const SKF_NET_OFF = 2 ** 32 - 0x100000;
 
 type OnPacket = (packet: Buffer) => void;
 
@@ -125,24 +115,11 @@ function listen(address: string, port: number): Listener {
  * IP_MINTTL applies to TCP only and Node.js does not report the TTL.
  */
 function dropForwardedPackets(fd: number, isSix: boolean): void {
-  const program = isSix ? hopLimitFilter : ttlFilter;
-  // struct sock_fprog
-  const header = Buffer.alloc(16);
-  header.writeUInt16LE(program.length / 8, 0);
-  header.writeBigUInt64LE(addressOf(program), 8);
-  check(setSocketOption(fd, SOL_SOCKET, SO_ATTACH_FILTER, header, 16), 'attach the TTL filter');
-}
-
-const ttlFilter = acceptMaxTtlAt(8);
-const hopLimitFilter = acceptMaxTtlAt(7);
-
-function acceptMaxTtlAt(offset: number): Uint8Array {
-  const [loadByte, skipUnlessEqual, returnLength] = [0x30, 0x01000015, 0x06];
-  const instructions = [
-    [loadByte, SKF_NET_OFF + offset],
-    [skipUnlessEqual, MAX_TTL],
-    [returnLength, 0xffff],
-    [returnLength, 0],
-  ];
-  return new Uint8Array(Int32Array.from(instructions.flat()).buffer);
+  const ttlAt = isSix ? 7 : 8;
+  attachFilter(fd, [
+    [0x30, 0, 0, SKF_NET_OFF + ttlAt], // load the byte
+    [0x15, 0, 1, MAX_TTL], // if it differs, skip the next step
+    [0x06, 0, 0, 0xffff], // accept
+    [0x06, 0, 0, 0], // ignore
+  ]);
 }
