@@ -3,7 +3,7 @@
 import type { Eligibility, NodeId } from '../../raft/types.ts';
 import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
 import type { Detection } from '../findings/finding.ts';
-import type { GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
+import type { FrontendStatus, GuardStatus, ServicesStatus, UnansweredStatus } from './document.ts';
 import type { Observation } from './observations.ts';
 import type { ServiceProxy } from './proxy-words.ts';
 
@@ -31,38 +31,16 @@ export interface LocalVip {
   readonly unanswered?: UnansweredStatus | null;
 }
 
-export interface LocalBackend {
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  readonly weight: number;
-  readonly state: 'up' | 'degraded' | 'down' | 'draining';
+export interface LocalBackend extends Omit<BackendStatus, 'since'> {
+  readonly state: NonNullable<BackendStatus['state']>;
   readonly sinceWallMs: number;
-  readonly reason: string;
-  readonly failingChecks?: readonly string[];
-  readonly unauthorized?: boolean;
-  readonly cannotProbe?: boolean;
-  readonly badCertificate?: boolean;
-  readonly certExpires?: string;
   readonly connections: number;
   readonly totalConnections: number;
-  readonly handshakes?: { readonly started: number; readonly completed: number };
 }
 
-export interface LocalFrontend {
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  readonly dataPath: string;
-  readonly dataPathReason: string;
-  /** A fault of the data path itself; absent if there is none. */
-  readonly dataPathTrouble?: string;
-  /** The frontend should use `relay`, but this host has fallen back to another data path. */
-  readonly relayFallback?: boolean;
-  /** The IP forwarding sysctl that is off on this host, if the proxy serves for that reason. */
-  readonly missingSysctl?: string;
-  /** True while a backend is up, but this host has no data path to it yet. */
-  readonly dataPathPending?: boolean;
+type BackendStatus = FrontendStatus['backends'][number];
+
+export interface LocalFrontend extends Omit<FrontendStatus, 'requestedDataPath' | 'backends'> {
   readonly backends: readonly LocalBackend[];
 }
 

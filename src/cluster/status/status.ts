@@ -124,21 +124,14 @@ function selfRole(view: ClusterView): StatusDocument['self']['role'] {
 }
 
 function memberStatus(member: Member, facts: StatusFacts): MemberStatus {
-  const { id, name, address, role } = member;
+  const { id } = member;
   const isSelf = id === facts.view.selfId;
   const peer = facts.raft.peers.find((each) => each.id === id);
   return {
-    id,
-    name,
-    address,
-    role,
+    ...offlineMember(member),
     reachable: isSelf ? true : (contactOf(peer, facts, id)?.reachable ?? null),
     lastContactMs: isSelf ? 0 : (contactOf(peer, facts, id)?.lastContactMs ?? null),
     matchIndex: isSelf ? facts.raft.lastIndex : (peer?.match ?? null),
-    version: member.version || null,
-    certExpires: member.certExpires || null,
-    priority: member.priority,
-    draining: member.draining,
   };
 }
 
