@@ -103,37 +103,33 @@ export async function runAgent(config: AgentConfig, options: AgentOptions): Prom
   requireCapabilities();
   rememberSettingsIn(paths.hostSettings);
   const pki = readPki(paths.pki);
-  const lock = await lockNamespace();
-  try {
-    const storage = await openLogStorage(paths.raft, {
-      expected: { clusterId: config.cluster.id, nodeId: config.node.id },
-      lockWait: { clock, maxMs: LOCK_WAIT_MS },
-      freeSpaceWait: clock,
-    });
-    await checkIdentity({ clock, log, config, paths, keys: pki, storage });
-    recordProgramIds(paths.dataDir, (error) => {
-      log.warn('agent.program-ids-not-recorded', { why: describeError(error) });
-    });
-    const { watchdogMs } = environment;
-    const agent = new Agent({
-      config,
-      paths,
-      log,
-      clock,
-      delays,
-      notifier,
-      watchdogMs,
-      accountDir: options.accountDir,
-      isPod: environment.watchdogFile !== undefined,
-      pki,
-      storage,
-      recorder,
-      prepareRejoin: options.prepareRejoin,
-    });
-    return await agent.run(options.onQuorum);
-  } finally {
-    lock.release();
-  }
+  using _lock = await lockNamespace();
+  const storage = await openLogStorage(paths.raft, {
+    expected: { clusterId: config.cluster.id, nodeId: config.node.id },
+    lockWait: { clock, maxMs: LOCK_WAIT_MS },
+    freeSpaceWait: clock,
+  });
+  await checkIdentity({ clock, log, config, paths, keys: pki, storage });
+  recordProgramIds(paths.dataDir, (error) => {
+    log.warn('agent.program-ids-not-recorded', { why: describeError(error) });
+  });
+  const { watchdogMs } = environment;
+  const agent = new Agent({
+    config,
+    paths,
+    log,
+    clock,
+    delays,
+    notifier,
+    watchdogMs,
+    accountDir: options.accountDir,
+    isPod: environment.watchdogFile !== undefined,
+    pki,
+    storage,
+    recorder,
+    prepareRejoin: options.prepareRejoin,
+  });
+  return await agent.run(options.onQuorum);
 }
 
 class Agent {

@@ -52,3 +52,14 @@ export function describeError(error: unknown): string {
   if (error instanceof Error) return error.message.replace(/; [^;]*--use-system-ca.*/s, '');
   return String(error);
 }
+
+/** The error for a file or directory that the system refused to write with `cause`. */
+export function notWritable(
+  code: string,
+  path: string,
+  hint: string,
+  cause: unknown,
+): OperatingError {
+  const message = `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`;
+  return new OperatingError({ code, message, hint, cause });
+}

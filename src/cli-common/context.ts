@@ -28,8 +28,8 @@ export interface Context {
 export type ExitCode = 0 | 1;
 
 /**
- * The function that each command's file exports. It adds the command to `program`, with an action
- * that returns the exit status.
+ * The function that each command's file exports. It adds the command to `program`. An action exits
+ * with 0 unless it throws, or is wrapped in `done`.
  */
 export type Register = (program: Command, context: Context, done: Done) => void;
 
@@ -116,4 +116,12 @@ export function print(
 ): void {
   if (options.output === 'json') printJson(context.terminal, value);
   else context.terminal.out(text);
+}
+
+/** What the code that prepares this host needs. It prints its progress to standard error. */
+export function depsOf(
+  { clock, terminal }: Context,
+  options: CommonOptions,
+): { paths: Paths; clock: Clock; printLine: (line: string) => void } {
+  return { paths: pathsOf(options), clock, printLine: (line) => terminal.err(`${line}\n`) };
 }

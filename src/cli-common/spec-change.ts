@@ -10,7 +10,7 @@ import type {
   SpecDocument,
 } from '../cluster/operations.ts';
 import { ignoredWeights } from '../cluster/spec/frontend-options.ts';
-import type { FrontendSpec } from '../cluster/spec/spec.ts';
+import type { FrontendSpec, Spec } from '../cluster/spec/spec.ts';
 import { type Context, type OutputOptions, print, withAgent } from './context.ts';
 import type { SpecEdit } from './spec-edit.ts';
 
@@ -80,7 +80,6 @@ export async function prepareEdit(
   const edited = async (): Promise<SpecDocument> => {
     const { clusterName, revision, spec } = parseSpecDocument(
       await agent.getSpec({ local: false }),
-      { unsupportedDataPath: () => null },
     );
     return specToDocument({
       clusterName: clusterName ?? '',
@@ -129,4 +128,10 @@ export function changesText(result: ApplySpecResult, dryRun: boolean): string {
 /** Warns of frontend settings that are valid but probably not intended. */
 export function warnOfFrontends({ terminal }: Context, frontends: readonly FrontendSpec[]): void {
   for (const warning of ignoredWeights(frontends)) terminal.err(`warning: ${warning}\n`);
+}
+
+/** This node's copy of the spec, which needs no quorum. */
+export async function localSpec(agent: Pick<Operations, 'getSpec'>): Promise<Spec> {
+  const { parseSpecDocument } = await import('../cluster/spec/parse.ts');
+  return parseSpecDocument(await agent.getSpec({ local: true })).spec;
 }

@@ -15,12 +15,6 @@ export function portValue(flag: string, text: string): number {
   throw new UsageError(`${flag} must be a port from 1 to 65535, got ${quoted(text)}`);
 }
 
-export function countValue(flag: string, text: string, most: number): number {
-  const value = /^\d{1,9}$/.test(text) ? Number(text) : Number.NaN;
-  if (value >= 1 && value <= most) return value;
-  throw new UsageError(`${flag} must be a number from 1 to ${most}, got ${quoted(text)}`);
-}
-
 export function integerValue(flag: string, text: string, least: number, most: number): number {
   const value = /^-?\d{1,10}$/.test(text) ? Number(text) : Number.NaN;
   if (value >= least && value <= most) return value;

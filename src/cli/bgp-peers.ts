@@ -1,9 +1,10 @@
 /** `holdfast bgp peer add|remove|list`: the routers in the spec. */
+import type { Command } from 'commander';
 import { OperatingError } from '../base/errors.ts';
 import {
+  type Context,
   type OutputOptions,
   print,
-  type Register,
   withAgent,
   withOutput,
 } from '../cli-common/context.ts';
@@ -14,7 +15,7 @@ import {
   withPeerFlags,
   withPeers,
 } from '../cli-common/routing-flags.ts';
-import { type EditOptions, editSpec } from '../cli-common/spec-change.ts';
+import { type EditOptions, editSpec, localSpec } from '../cli-common/spec-change.ts';
 import type { SpecEdit } from '../cli-common/spec-edit.ts';
 import { table } from '../cli-common/table.ts';
 import { joined, listed, namesValue } from '../cli-common/values.ts';
@@ -27,7 +28,7 @@ interface AddOptions extends EditOptions, PeerOptions {
   readonly name?: string;
 }
 
-export const registerBgpPeers: Register = (bgp, context, done) => {
+export function registerBgpPeers(bgp: Command, context: Context): void {
   const peer = bgp.command('peer').description('manage BGP peers: add, remove, list');
 
   withPeerFlags(withOutput(peer.command('add').description('add BGP peers')))
@@ -36,43 +37,34 @@ export const registerBgpPeers: Register = (bgp, context, done) => {
     .option('--host <name>', 'only for this member; repeatable (default: all)', joined)
     .option('--node-selector <selector>', 'for Nodes with these labels; repeatable', listed)
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (addresses: string[], options: AddOptions) => {
-        const hosts = options.host === undefined ? [] : namesValue('--host', options.host);
-        const nodeSelectors = selectorValues('--node-selector', options.nodeSelector);
-        const peers = peersFrom(addresses, options).map((each) => ({
-          ...(options.name && { name: options.name }),
-          ...each,
-          hosts,
-          ...(nodeSelectors.length > 0 && { nodeSelectors }),
-        }));
-        await editSpec(context, options, (spec) => withPeers(spec, peers));
-        return 0;
-      }),
-    );
+    .action(async (addresses: string[], options: AddOptions) => {
+      const hosts = options.host === undefined ? [] : namesValue('--host', options.host);
+      const nodeSelectors = selectorValues('--node-selector', options.nodeSelector);
+      const peers = peersFrom(addresses, options).map((each) => ({
+        ...(options.name && { name: options.name }),
+        ...each,
+        hosts,
+        ...(nodeSelectors.length > 0 && { nodeSelectors }),
+      }));
+      await editSpec(context, options, (spec) => withPeers(spec, peers));
+    });
 
   withOutput(peer.command('remove').description('remove a BGP peer from all hosts'))
     .argument('<address>')
     .option('--yes', 'confirm: the router loses its routes to the VIPs')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (address: string, options: EditOptions) => {
-        await editSpec(context, options, removePeer(peerAddressValue(address)));
-        return 0;
-      }),
-    );
+    .action(async (address: string, options: EditOptions) => {
+      await editSpec(context, options, removePeer(peerAddressValue(address)));
+    });
 
   withOutput(peer.command('list').description('list the configured BGP peers')).action(
-    done(async (options: OutputOptions) => {
-      const { parseSpecDocument } = await import('../cluster/spec/parse.ts');
-      const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
-      const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+    async (options: OutputOptions) => {
+      const spec = await withAgent(context, options, localSpec);
       const peers = spec.bgp?.peers ?? [];
       print(context, options, { peers }, peerTable(peers));
-      return 0;
-    }),
+    },
   );
-};
+}
 
 function removePeer(address: string): SpecEdit {
   return ({ bgp, ...spec }) => {

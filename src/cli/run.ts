@@ -118,7 +118,7 @@ function failureLine(error: unknown, { environment }: Context): string {
   const hasPodHint = isPod && error instanceof OperatingError && error.podHint !== undefined;
   const text = hasPodHint ? `${error.message}; ${error.podHint}` : describeError(error);
   const line = text.replaceAll(/\s*\n\s*/g, ' ');
-  if (error instanceof OperatingError) return line;
+
   if (error instanceof InvariantViolation) return `this is a bug: ${line}; please report it`;
   return line;
 }

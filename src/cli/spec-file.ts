@@ -102,7 +102,7 @@ async function problemsOf(error: OperatingError, document: unknown): Promise<rea
   if (Array.isArray(problems)) return problems.map(String);
   const { parseSpecDocument } = await import('../cluster/spec/parse.ts');
   try {
-    parseSpecDocument(document, { unsupportedDataPath: () => null });
+    parseSpecDocument(document);
     return [];
   } catch (own) {
     const found = own instanceof OperatingError ? own.facts.problems : [];

@@ -3,7 +3,7 @@
 import { mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { writeAtomicallySync } from '../base/atomic-file.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { errorCode, notWritable, OperatingError } from '../base/errors.ts';
 import { type AgentConfig, agentDocument, parseAgentConfig } from './agent-config.ts';
 import { formatYaml, type ParsedYaml, readYamlFile } from './yaml.ts';
 
@@ -43,12 +43,8 @@ export function writeAgentConfig(path: string, config: AgentConfig): void {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
     writeAtomicallySync(path, header + formatYaml(agentDocument(config)));
   } catch (error) {
-    throw new OperatingError({
-      code: 'config-not-writable',
-      message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, and check for free disk space',
-      cause: error,
-    });
+    const hint = 'run as root, and check for free disk space';
+    throw notWritable('config-not-writable', path, hint, error);
   }
 }
 

@@ -16,10 +16,6 @@ export interface Environment {
   readonly kubernetesService?: { readonly host: string; readonly port: string };
   /** The value of KUBECONFIG: a list of paths. */
   readonly kubeconfig?: string;
-  /** Standard error goes to the journal (`systemd.exec(5)`). */
-  readonly journal: boolean;
-  /** The terminal asked for plain text (no-color.org). */
-  readonly plain: boolean;
 }
 
 type Variables = Readonly<Record<string, string | undefined>>;
@@ -40,8 +36,6 @@ export function readEnvironment(
     ...(watchdogFile !== null && { watchdogFile }),
     ...(host !== null && { kubernetesService: { host, port } }),
     ...(kubeconfig !== null && { kubeconfig }),
-    journal: given(variables.JOURNAL_STREAM) !== null,
-    plain: given(variables.NO_COLOR) !== null || variables.TERM === 'dumb',
   };
 }
 

@@ -6,7 +6,7 @@
  */
 import type { Server, Socket } from 'node:net';
 import type { Clock, Millis, Timer } from '../base/clock.ts';
-import { describeError, OperatingError } from '../base/errors.ts';
+import { describeError } from '../base/errors.ts';
 import type { Fields } from '../base/log-line.ts';
 import type { Prng } from '../base/prng.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
@@ -281,7 +281,7 @@ export class Listener {
       await this.#ports.catchVips(this.#servers.ports);
       this.#vipProblem = null;
     } catch (error) {
-      const why = error instanceof OperatingError ? error.line : describeError(error);
+      const why = describeError(error);
       if (this.#vipProblem === null) this.#ports.log('warn', 'local.vip-not-caught', { why });
       this.#vipProblem = `connections to the VIP are not redirected to the local proxy: ${why}`;
     }

@@ -3,7 +3,7 @@
 import { mkdir, readFile, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { writeAtomically } from '../base/atomic-file.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { errorCode, notWritable, OperatingError } from '../base/errors.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
 import type { LocalPaths } from '../config/paths.ts';
 import { decodeText } from '../config/text.ts';
@@ -83,12 +83,8 @@ export async function writeWhole(path: string, value: unknown): Promise<void> {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });
     await writeAtomically(path, `${JSON.stringify(value, null, 2)}\n`);
   } catch (cause) {
-    throw new OperatingError({
-      code: 'file-not-writable',
-      message: `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`,
-      hint: 'run this as root, and check for free disk space',
-      cause,
-    });
+    const hint = 'run this as root, and check for free disk space';
+    throw notWritable('file-not-writable', path, hint, cause);
   }
 }
 

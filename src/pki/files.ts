@@ -9,7 +9,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { defined } from '../base/assert.ts';
 import { syncDirectory, writeAtomicallySync } from '../base/atomic-file.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { errorCode, notWritable, OperatingError } from '../base/errors.ts';
 import { type Ca, loadCa } from './ca.ts';
 import { isSignedBy, parseCertificates, publicKeyHash } from './inspect.ts';
 
@@ -231,11 +231,7 @@ export function writeWhole(path: string, text: string): void {
   try {
     writeAtomicallySync(path, text, { sync: 'directory', draft });
   } catch (error) {
-    throw new OperatingError({
-      code: 'pki-unwritable',
-      message: `${path} cannot be written (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, and check for free disk space',
-      cause: error,
-    });
+    const hint = 'run as root, and check for free disk space';
+    throw notWritable('pki-unwritable', path, hint, error);
   }
 }

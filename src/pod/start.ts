@@ -149,15 +149,11 @@ export class PodStart {
 
   /** Deletes this host's member data, under the lock that a running agent would hold. */
   async #wipe(): Promise<void> {
-    const lock = await lockNamespace();
+    using _lock = await lockNamespace();
     const { paths, clock, printLine } = this.#deps;
-    try {
-      const kept = await setDivergedLogAside(paths, clock);
-      if (kept !== null) printLine(`its diverged Raft log is now in ${kept}`);
-      await wipeNode(paths);
-    } finally {
-      lock.release();
-    }
+    const kept = await setDivergedLogAside(paths, clock);
+    if (kept !== null) printLine(`its diverged Raft log is now in ${kept}`);
+    await wipeNode(paths);
   }
 
   async #enterAsVoter(): Promise<void> {
@@ -210,9 +206,7 @@ export class PodStart {
     // An agent may also be installed on the host itself, with the same member name as this pod. The
     // join below would replace that agent's member. A running agent holds this lock, so taking the
     // lock first makes the pod fail instead.
-    const lock = await lockNamespace();
-    await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps).finally(() =>
-      lock.release(),
-    );
+    using _lock = await lockNamespace();
+    await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps);
   }
 }

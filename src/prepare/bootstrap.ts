@@ -81,15 +81,11 @@ export class Bootstrap {
 
   /** @throws OperatingError `timeout`, `port-in-use`, and those of {@link existingNode} */
   async run(): Promise<AgentConfig> {
-    const lock = await lockNamespace();
-    try {
-      for (;;) {
-        const node = await existingNode(this.#deps.paths);
-        if (node !== null) return node.config;
-        await this.#attempt(await this.#decide());
-      }
-    } finally {
-      lock.release();
+    using _lock = await lockNamespace();
+    for (;;) {
+      const node = await existingNode(this.#deps.paths);
+      if (node !== null) return node.config;
+      await this.#attempt(await this.#decide());
     }
   }
 

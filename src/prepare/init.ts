@@ -274,7 +274,7 @@ function withRouting(plain: Spec, { routing, clusterName }: InitRequest): Spec {
   const spec = withPeers({ ...plain, vips }, routing.peers);
   if (!usesRouting(spec) && Object.keys(routing.announcement).length === 0) return plain;
   const document = specToDocument({ clusterName, revision: 0, spec });
-  return parseSpecDocument(document, { unsupportedDataPath: () => null }).spec;
+  return parseSpecDocument(document).spec;
 }
 
 function placed(

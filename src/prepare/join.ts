@@ -55,17 +55,11 @@ export interface JoinHostRequest {
   readonly replacesLog?: boolean;
 }
 
-export interface Entered {
-  readonly config: AgentConfig;
-  /** Whether the cluster had already admitted this host's key, in a join that was interrupted. */
-  readonly already: boolean;
-}
-
 /** How long to wait for a connection. A running peer on the same site accepts at once. */
 const CONNECT_WITHIN_MS = 3000;
 
 /** @throws OperatingError if the host cannot join */
-export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<Entered> {
+export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<AgentConfig> {
   const { paths, clock, printLine } = deps;
   const links = hostLinks(clock);
   if (request.interface !== null) refuseMissing(request.interface, links);
@@ -122,14 +116,14 @@ export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<En
   };
   await createDataDir(paths.raft, identity, joinerSnapshot(admitted));
   await finishNode(paths, admitted.awaitsFirstServer);
-  return { config, already: admitted.already };
+  return config;
 }
 
 /**
  * Joins the cluster. If an unreachable member already has this host's name or address, this host
  * replaces that member.
  */
-export async function joinReplacing(request: JoinHostRequest, deps: Deps): Promise<Entered> {
+export async function joinReplacing(request: JoinHostRequest, deps: Deps): Promise<AgentConfig> {
   try {
     return await joinHost(request, deps);
   } catch (error) {

@@ -8,7 +8,7 @@ import { mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'no
 import { dirname, join } from 'node:path';
 import { syncDirectory } from '../base/atomic-file.ts';
 import type { Clock } from '../base/clock.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { errorCode, notWritable, OperatingError } from '../base/errors.ts';
 import { dataDirSuffix } from '../cli-common/context.ts';
 import { replay } from '../cluster/state/state-machine.ts';
 import { dnsCacheFile, overridesFile } from '../config/address-files.ts';
@@ -140,12 +140,8 @@ async function writeInDataDir(paths: Paths, write: () => Promise<void>): Promise
     await makeFolder(paths.dataDir);
     await write();
   } catch (error) {
-    throw new OperatingError({
-      code: 'data-not-writable',
-      message: `${paths.dataDir} cannot be written (${errorCode(error) ?? 'unknown error'})`,
-      hint: 'run as root, or give another --data-dir',
-      cause: error,
-    });
+    const hint = 'run as root, or give another --data-dir';
+    throw notWritable('data-not-writable', paths.dataDir, hint, error);
   }
 }
 

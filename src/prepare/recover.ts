@@ -43,37 +43,33 @@ export async function recoverNode(fenced: readonly string[], deps: Deps): Promis
   const { paths, clock, printLine } = deps;
   const existing = await existingNode(paths);
   if (existing === null) throw noMemberHere(paths);
-  const lock = await lockNamespace();
-  try {
-    const { config } = existing;
-    if (readPki(paths.pki).ca.key === null) throw cannotAdmit();
-    const { survivor, promiseMaxMs } = await survivorAtRest(paths);
-    const { state, self } = survivor;
-    const others = state.members.filter(({ id }) => id !== self.id);
-    if (others.length === 0) throw alone(self.name);
-    checkFenced(state.members, self.name, fenced);
-    printLine('checking that the other members are down …');
-    await verifyMembersFenced(state, others, config, clock);
-    // If this voter was removed from its cluster, a file may tell its agent to erase the log and
-    // join again at the next start. `finishNode` deletes that file, to keep the recovered log.
-    if (existsSync(rejoinMark(paths))) await finishNode(paths);
-    await rewriteLog(paths.raft, { clock, maxMs: LOCK_WAIT_MS }, (found) =>
-      newEpoch(survivorIn(found)),
-    );
-    noteDiverged(paths.raft, false);
-    noteRollback(paths.dataDir, null);
-    forgetRecentVips(paths.dataDir);
-    return {
-      clusterId: state.clusterId,
-      clusterName: state.clusterName,
-      nodeName: self.name,
-      term: survivor.at.term,
-      fenced: others.map(({ name }) => name),
-      waitMs: owedMs(promiseMaxMs),
-    };
-  } finally {
-    lock.release();
-  }
+  using _lock = await lockNamespace();
+  const { config } = existing;
+  if (readPki(paths.pki).ca.key === null) throw cannotAdmit();
+  const { survivor, promiseMaxMs } = await survivorAtRest(paths);
+  const { state, self } = survivor;
+  const others = state.members.filter(({ id }) => id !== self.id);
+  if (others.length === 0) throw alone(self.name);
+  checkFenced(state.members, self.name, fenced);
+  printLine('checking that the other members are down …');
+  await verifyMembersFenced(state, others, config, clock);
+  // If this voter was removed from its cluster, a file may tell its agent to erase the log and
+  // join again at the next start. `finishNode` deletes that file, to keep the recovered log.
+  if (existsSync(rejoinMark(paths))) await finishNode(paths);
+  await rewriteLog(paths.raft, { clock, maxMs: LOCK_WAIT_MS }, (found) =>
+    newEpoch(survivorIn(found)),
+  );
+  noteDiverged(paths.raft, false);
+  noteRollback(paths.dataDir, null);
+  forgetRecentVips(paths.dataDir);
+  return {
+    clusterId: state.clusterId,
+    clusterName: state.clusterName,
+    nodeName: self.name,
+    term: survivor.at.term,
+    fenced: others.map(({ name }) => name),
+    waitMs: owedMs(promiseMaxMs),
+  };
 }
 
 /**

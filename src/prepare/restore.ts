@@ -106,47 +106,43 @@ export async function restoreSnapshot(request: RestoreRequest, deps: Deps): Prom
     admitsVotingMembers(it.id) ? { ...it, revoked: true } : it,
   );
   const state = { ...saved, tokens };
-  const lock = await lockNamespace();
-  try {
-    const former = await formerConfig(paths);
-    const ground =
-      former === null
-        ? await emptyGround(request, state, deps)
-        : await formerGround(former, request, state, deps);
-    const { config, ca, promiseMaxMs } = ground;
-    await beginNode(paths, { command: 'restore', name: config.node.name });
-    // From here until the last file below is written, this host has no complete member data.
-    const damagedLog = ground.isLogDamaged ? await setLogAside(paths, deps.clock) : null;
-    await rm(paths.raft, { recursive: true, force: true });
-    const founder = await writeKeys(config, { ca, key: ground.key }, deps);
-    writeAgentConfig(paths.config, config);
-    const { cluster, node } = config;
-    const identity = { clusterId: cluster.id, nodeId: node.id, name: node.name };
-    await createDataDir(paths.raft, identity, firstSnapshot(file, state, { config, founder }), {
-      promiseMaxMs,
-    });
-    noteRollback(paths.dataDir, null);
-    forgetRecentVips(paths.dataDir);
-    await finishNode(paths);
-    const others = state.members.filter(({ name }) => name !== node.name);
-    return {
-      clusterId: cluster.id,
-      clusterName: cluster.name,
-      nodeName: node.name,
-      dataDir: paths.dataDir,
-      caHash: ca.hash,
-      waitMs: owedMs(promiseMaxMs),
-      damagedLog,
-      hasKubernetes: state.kubernetes !== undefined,
-      voters: withoutSpeakers(others).map(({ name }) => name),
-      speakers: others.filter(isSpeaker).map(({ name }) => name),
-      revokedTokens: saved.tokens
-        .filter((it) => admitsVotingMembers(it.id) && checkToken(it, deps.clock.wallNow()) === null)
-        .map(({ id }) => id),
-    };
-  } finally {
-    lock.release();
-  }
+  using _lock = await lockNamespace();
+  const former = await formerConfig(paths);
+  const ground =
+    former === null
+      ? await emptyGround(request, state, deps)
+      : await formerGround(former, request, state, deps);
+  const { config, ca, promiseMaxMs } = ground;
+  await beginNode(paths, { command: 'restore', name: config.node.name });
+  // From here until the last file below is written, this host has no complete member data.
+  const damagedLog = ground.isLogDamaged ? await setLogAside(paths, deps.clock) : null;
+  await rm(paths.raft, { recursive: true, force: true });
+  const founder = await writeKeys(config, { ca, key: ground.key }, deps);
+  writeAgentConfig(paths.config, config);
+  const { cluster, node } = config;
+  const identity = { clusterId: cluster.id, nodeId: node.id, name: node.name };
+  await createDataDir(paths.raft, identity, firstSnapshot(file, state, { config, founder }), {
+    promiseMaxMs,
+  });
+  noteRollback(paths.dataDir, null);
+  forgetRecentVips(paths.dataDir);
+  await finishNode(paths);
+  const others = state.members.filter(({ name }) => name !== node.name);
+  return {
+    clusterId: cluster.id,
+    clusterName: cluster.name,
+    nodeName: node.name,
+    dataDir: paths.dataDir,
+    caHash: ca.hash,
+    waitMs: owedMs(promiseMaxMs),
+    damagedLog,
+    hasKubernetes: state.kubernetes !== undefined,
+    voters: withoutSpeakers(others).map(({ name }) => name),
+    speakers: others.filter(isSpeaker).map(({ name }) => name),
+    revokedTokens: saved.tokens
+      .filter((it) => admitsVotingMembers(it.id) && checkToken(it, deps.clock.wallNow()) === null)
+      .map(({ id }) => id),
+  };
 }
 
 function firstSnapshot(

@@ -4,7 +4,7 @@
  */
 import { agentHints } from '../base/agent-hints.ts';
 import { writeAtomically } from '../base/atomic-file.ts';
-import { errorCode, OperatingError } from '../base/errors.ts';
+import { notWritable, OperatingError } from '../base/errors.ts';
 import type { SavedSnapshot } from '../cluster/operations.ts';
 import { encodeState } from '../cluster/state/codec.ts';
 import { replay } from '../cluster/state/state-machine.ts';
@@ -52,11 +52,7 @@ export async function writeSnapshot(path: string, text: string): Promise<void> {
   try {
     await writeAtomically(path, text, { draft: `${path}.part` });
   } catch (cause) {
-    throw new OperatingError({
-      code: 'file-not-writable',
-      message: `${path} cannot be written (${errorCode(cause) ?? 'unknown error'})`,
-      hint: 'give another path, or - for standard output',
-      cause,
-    });
+    const hint = 'give another path, or - for standard output';
+    throw notWritable('file-not-writable', path, hint, cause);
   }
 }

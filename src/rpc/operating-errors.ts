@@ -25,8 +25,8 @@ export function toStatus(error: unknown): Partial<StatusObject> {
 export function fromStatus(error: ServiceError): OperatingError | null {
   const [bytes] = error.metadata?.get(errorKey) ?? [];
   if (!Buffer.isBuffer(bytes)) return null;
-  const parsed = parse(bytes);
-  if (parsed === null) return null;
+  const parsed = parseJson(bytes.toString('utf8'));
+  if (!isRecord(parsed)) return null;
   const { code, message, hint, facts } = parsed;
   if (typeof code !== 'string' || typeof message !== 'string') return null;
   return new OperatingError({
@@ -34,9 +34,7 @@ export function fromStatus(error: ServiceError): OperatingError | null {
     message,
     ...(typeof hint === 'string' ? { hint } : {}),
     ...(code === 'internal' && { podHint: agentHints.readLog.podHint }),
-    ...(typeof facts === 'object' && facts !== null && !Array.isArray(facts)
-      ? { facts: facts as Record<string, unknown> }
-      : {}),
+    ...(isRecord(facts) && { facts }),
   });
 }
 
@@ -55,12 +53,7 @@ function statusOf(code: string): status {
 }
 
 /** Fits the error into a trailer by dropping the facts first, then truncating the message. */
-function pack(error: {
-  readonly code: string;
-  readonly message: string;
-  readonly hint: string | undefined;
-  readonly facts: Readonly<Record<string, unknown>>;
-}): Buffer {
+function pack(error: Pick<OperatingError, 'code' | 'message' | 'hint' | 'facts'>): Buffer {
   const whole = Buffer.from(JSON.stringify(error));
   if (whole.length <= MAX_ERROR_BYTES) return whole;
   const bare = Buffer.from(JSON.stringify({ ...error, facts: {} }));
@@ -68,9 +61,4 @@ function pack(error: {
   const message = `${error.message.slice(0, MAX_DETAILS_CHARS)}…`;
   const hint = error.hint?.slice(0, MAX_DETAILS_CHARS);
   return Buffer.from(JSON.stringify({ code: error.code, message, hint }));
-}
-
-function parse(bytes: Buffer): Readonly<Record<string, unknown>> | null {
-  const value = parseJson(bytes.toString('utf8'));
-  return isRecord(value) ? value : null;
 }

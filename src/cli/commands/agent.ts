@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs';
 import { Option } from 'commander';
 import {
   type CommonOptions,
+  depsOf,
   pathsOf,
   type Register,
   withDataDir,
@@ -31,8 +32,7 @@ export const registerAgent: Register = (program, context, done) => {
         const paths = pathsOf(options);
         const { readAgentConfig } = await import('../../config/agent-file.ts');
         const config = await readAgentConfig(paths.config);
-        const printLine = (line: string): void => context.terminal.err(`${line}\n`);
-        const deps = { paths, clock: context.clock, printLine };
+        const deps = depsOf(context, options);
         const loadRejoin = () => import('../../prepare/rejoin.ts');
         if (existsSync(rejoinMark(paths)))
           await (await loadRejoin()).rejoin(config, deps, program.args);

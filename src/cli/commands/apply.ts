@@ -20,31 +20,25 @@ interface ApplyOptions extends OutputOptions {
   readonly yes?: boolean;
 }
 
-export const registerApply: Register = (program, context, done) => {
+export const registerApply: Register = (program, context) => {
   withOutput(program.command('apply').description('replace the spec with a file'))
     .requiredOption('-f, --file <file>', 'YAML or JSON; - for standard input', single('--file'))
     .option('--dry-run', 'show what would change, and change nothing')
     .option('--yes', 'also remove a VIP, a frontend or the last backend')
-    .action(
-      done(async (options: ApplyOptions) => {
-        const dryRun = options.dryRun === true;
-        const result = await applyFile(context, options, { dryRun, yes: options.yes === true });
-        print(context, options, result, changesText(result, dryRun));
-        return 0;
-      }),
-    );
+    .action(async (options: ApplyOptions) => {
+      const dryRun = options.dryRun === true;
+      const result = await applyFile(context, options, { dryRun, yes: options.yes === true });
+      print(context, options, result, changesText(result, dryRun));
+    });
 };
 
-export const registerDiff: Register = (program, context, done) => {
+export const registerDiff: Register = (program, context) => {
   withOutput(program.command('diff').description('show what applying a file would change'))
     .requiredOption('-f, --file <file>', 'YAML or JSON; - for standard input', single('--file'))
-    .action(
-      done(async (options: ApplyOptions) => {
-        const result = await applyFile(context, options, { dryRun: true, yes: true });
-        print(context, options, result, changesText(result, true));
-        return 0;
-      }),
-    );
+    .action(async (options: ApplyOptions) => {
+      const result = await applyFile(context, options, { dryRun: true, yes: true });
+      print(context, options, result, changesText(result, true));
+    });
 };
 
 async function applyFile(
@@ -60,10 +54,7 @@ async function applyFile(
     );
     const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
     try {
-      warnOfFrontends(
-        context,
-        parseSpecDocument(document, { unsupportedDataPath: () => null }).spec.frontends,
-      );
+      warnOfFrontends(context, parseSpecDocument(document).spec.frontends);
     } catch {
       // The document was parsed here only for the warnings. The leader has accepted it, so an error
       // means that the leader is newer and knows fields that this version cannot read.

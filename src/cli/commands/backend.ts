@@ -11,7 +11,7 @@ import {
 import { type EditOptions, editSpec } from '../../cli-common/spec-change.ts';
 import { addBackend, drainBackend, removeBackend } from '../../cli-common/spec-edit.ts';
 import { UsageError } from '../../cli-common/usage.ts';
-import { choiceValue, countValue } from '../../cli-common/values.ts';
+import { choiceValue, integerValue } from '../../cli-common/values.ts';
 import { parseEndpoint } from '../../config/endpoint.ts';
 import { backendTable } from '../status-text.ts';
 import { readLists } from './status.ts';
@@ -26,7 +26,7 @@ interface BackendOptions extends EditOptions {
 const MAX_WEIGHT = 256;
 const modes = ['masquerade', 'direct', 'tunnel'] as const;
 
-export const registerBackend: Register = (program, context, done) => {
+export const registerBackend: Register = (program, context) => {
   const backend = program
     .command('backend')
     .description('manage backends: add, remove, drain, list');
@@ -38,32 +38,26 @@ export const registerBackend: Register = (program, context, done) => {
     .option('--mode <name>', 'masquerade (initial setting, uses NAT), direct or tunnel')
     .option('--backup', 'use it only while no other backend is available')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (given: string, options: BackendOptions) => {
-        const { frontend = null, weight, mode } = options;
-        const added = {
-          ...backendAt(given),
-          ...(weight !== undefined && { weight: countValue('--weight', weight, MAX_WEIGHT) }),
-          ...(mode !== undefined && { mode: choiceValue('--mode', mode, modes) }),
-          ...(options.backup === true && { backup: true }),
-        };
-        await editSpec(context, options, addBackend(frontend, added));
-        return 0;
-      }),
-    );
+    .action(async (given: string, options: BackendOptions) => {
+      const { frontend = null, weight, mode } = options;
+      const added = {
+        ...backendAt(given),
+        ...(weight !== undefined && { weight: integerValue('--weight', weight, 1, MAX_WEIGHT) }),
+        ...(mode !== undefined && { mode: choiceValue('--mode', mode, modes) }),
+        ...(options.backup === true && { backup: true }),
+      };
+      await editSpec(context, options, addBackend(frontend, added));
+    });
 
   withOutput(backend.command('remove').description('remove a static backend'))
     .argument('<address[:port]>')
     .option('--frontend <name>', 'frontend name (default: all that use the backend)')
     .option('--yes', 'confirm: remove even the last backend')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (given: string, options: BackendOptions) => {
-        await refuseMember(context, options, given);
-        await editSpec(context, options, removeBackend(options.frontend ?? null, given));
-        return 0;
-      }),
-    );
+    .action(async (given: string, options: BackendOptions) => {
+      await refuseMember(context, options, given);
+      await editSpec(context, options, removeBackend(options.frontend ?? null, given));
+    });
 
   for (const draining of [true, false]) {
     const name = draining ? 'drain' : 'undrain';
@@ -75,28 +69,22 @@ export const registerBackend: Register = (program, context, done) => {
       .option('--frontend <name>', 'frontend name (default: all that use the backend)')
       .option('--yes', 'confirm: drain even the last backend')
       .option('--dry-run', 'show what would change, and change nothing')
-      .action(
-        done(async (given: string, options: BackendOptions) => {
-          const memberNames = await memberNamesOf(context, options);
-          const frontend = options.frontend ?? null;
-          const edit = drainBackend({ frontend, backend: given, draining, memberNames });
-          await editSpec(context, options, edit);
-          return 0;
-        }),
-      );
+      .action(async (given: string, options: BackendOptions) => {
+        const memberNames = await memberNamesOf(context, options);
+        const frontend = options.frontend ?? null;
+        const edit = drainBackend({ frontend, backend: given, draining, memberNames });
+        await editSpec(context, options, edit);
+      });
   }
 
   withOutput(backend.command('list').description('list the backends as this node sees them'))
     .option('--frontend <name>', 'frontend name (default: all)')
-    .action(
-      done(async (options: OutputOptions & { readonly frontend?: string }) => {
-        const { frontends } = await readLists(context, options);
-        const wanted = frontends.filter(({ name }) => (options.frontend ?? name) === name);
-        const text = wanted.map((each) => `${each.name}\n${backendTable(each)}`).join('\n');
-        print(context, options, { frontends: wanted }, text);
-        return 0;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly frontend?: string }) => {
+      const { frontends } = await readLists(context, options);
+      const wanted = frontends.filter(({ name }) => (options.frontend ?? name) === name);
+      const text = wanted.map((each) => `${each.name}\n${backendTable(each)}`).join('\n');
+      print(context, options, { frontends: wanted }, text);
+    });
 };
 
 function backendAt(given: string): { readonly address: string; readonly port: number } {

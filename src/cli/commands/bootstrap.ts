@@ -3,6 +3,7 @@ import type { Command } from 'commander';
 import { describeError } from '../../base/errors.ts';
 import {
   type Context,
+  depsOf,
   pathsOf,
   print,
   type Register,
@@ -118,14 +119,14 @@ async function prepare(
   context: Context,
   options: BootstrapOptions,
 ): Promise<{ readonly config: AgentConfig; readonly already: boolean }> {
-  const { terminal, clock } = context;
-  const paths = pathsOf(options);
+  const { terminal } = context;
+  const deps = depsOf(context, options);
+  const { paths, printLine } = deps;
   const { secretFile } = options;
   if (secretFile === undefined) throw new UsageError('--secret-file is required');
   const request = await bootstrapRequest(context, options);
   const timeoutMs =
     options.timeout === undefined ? Infinity : durationValue('--timeout', options.timeout);
-  const printLine = (line: string): void => terminal.err(`${line}\n`);
   const { existingNode } = await import('../../prepare/node-dir.ts');
   const { deriveBootstrapKey, storeBootstrapKey } = await import('../../pki/bootstrap-key.ts');
   const readKey = async (): Promise<string> =>
@@ -137,7 +138,7 @@ async function prepare(
     const detected = withDetectedPorts(options, request);
     terminal.err(detectionNote(request, detected));
     const complete = await withSettings(context, detected, options.agentConfig);
-    const config = await new Bootstrap(complete, key, timeoutMs, { paths, clock, printLine }).run();
+    const config = await new Bootstrap(complete, key, timeoutMs, deps).run();
     await storeBootstrapKey(paths.pki, key);
     return { config, already: false };
   }
@@ -158,19 +159,14 @@ async function preparePod(
   options: BootstrapOptions,
   pod: PodSettings,
 ): ReturnType<typeof prepare> {
-  const { terminal, clock } = context;
-  const paths = pathsOf(options);
   const { PodStart } = await import('../../pod/start.ts');
   const environment = { ...context.environment, token: null };
   const flags = await requestOf({ ...context, environment }, options);
   // An earlier pod may have left its agent settings on this node. Without `--agent-config`, they
   // must return to their defaults, so null is passed, which stands for an empty settings file.
   const request = await withSettings(context, flags, options.agentConfig ?? null);
-  const printLine = (line: string): void => terminal.err(`${line}\n`);
-  return {
-    config: await new PodStart(request, pod, { paths, clock, printLine }).run(),
-    already: false,
-  };
+  const config = await new PodStart(request, pod, depsOf(context, options)).run();
+  return { config, already: false };
 }
 
 async function withSettings(

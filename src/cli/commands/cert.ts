@@ -2,7 +2,6 @@
 import type { Command } from 'commander';
 import {
   type Context,
-  type Done,
   type OutputOptions,
   pathsOf,
   print,
@@ -10,25 +9,23 @@ import {
   withAgent,
   withOutput,
 } from '../../cli-common/context.ts';
+import { type CaOptions, caFiles } from '../../cli-common/node-flags.ts';
 import { shortTime, span, table } from '../../cli-common/table.ts';
-import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue } from '../../cli-common/values.ts';
 import type { CaStatus } from '../../cluster/operations.ts';
 
-interface RotateOptions extends OutputOptions {
+interface RotateOptions extends OutputOptions, CaOptions {
   readonly status?: boolean;
   readonly allowOffline?: boolean;
   readonly force?: boolean;
-  readonly caCert?: string;
-  readonly caKey?: string;
   readonly timeout: string;
 }
 
-export const registerCert: Register = (program, context, done) => {
+export const registerCert: Register = (program, context) => {
   const cert = program.command('cert').description('list and renew certificates, rotate the CA');
 
   withOutput(cert.command('list').description('list the certificates of all members')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const certificates = await withAgent(context, options, (agent) => agent.listCertificates());
       const now = context.clock.wallNow();
       const rows = certificates.map(({ name, nodeId, expires }) => [
@@ -39,12 +36,11 @@ export const registerCert: Register = (program, context, done) => {
       ]);
       const text = table(['member', 'node id', 'valid until', 'left'], rows);
       print(context, options, { certificates }, text);
-      return 0;
-    }),
+    },
   );
 
   withOutput(cert.command('renew').description('renew the certificate of this node now')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const renewed = await withAgent(context, options, (agent) => agent.renewCertificate());
       const until = renewed.expires === null ? 'unknown' : shortTime(renewed.expires);
       print(
@@ -53,14 +49,13 @@ export const registerCert: Register = (program, context, done) => {
         renewed,
         `${renewed.name} has a new certificate, valid until ${until}\n`,
       );
-      return 0;
-    }),
+    },
   );
 
-  addRotateCa(cert, context, done);
+  addRotateCa(cert, context);
 };
 
-function addRotateCa(cert: Command, context: Context, done: Done): void {
+function addRotateCa(cert: Command, context: Context): void {
   withOutput(cert.command('rotate-ca').description('replace the cluster CA without downtime'))
     .option('--status', 'only show which members use the current CA')
     .option('--allow-offline', 'do not wait for offline members; they switch when they return')
@@ -68,39 +63,31 @@ function addRotateCa(cert: Command, context: Context, done: Done): void {
     .option('--ca-cert <file>', 'issue the new CA from this CA (PEM); needs --ca-key')
     .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--timeout <duration>', 'how long to wait for the members', '2m')
-    .action(
-      done(async (options: RotateOptions) => {
-        const status = options.status
-          ? await withAgent(context, options, (agent) => agent.caStatus())
-          : await rotateCa(context, options);
-        const { caHash, members } = status;
-        const complete = members.every(({ current }) => current);
-        print(context, options, { caHash, complete, members }, caText(status));
-        return 0;
-      }),
-    );
+    .action(async (options: RotateOptions) => {
+      const status = options.status
+        ? await withAgent(context, options, (agent) => agent.caStatus())
+        : await rotateCa(context, options);
+      const { caHash, members } = status;
+      const complete = members.every(({ current }) => current);
+      print(context, options, { caHash, complete, members }, caText(status));
+    });
 }
 
 async function rotateCa(context: Context, options: RotateOptions): Promise<CaStatus> {
-  const { caCert: certificate, caKey: key, allowOffline = false, force = false } = options;
-  if ((certificate === undefined) !== (key === undefined)) {
-    throw new UsageError('--ca-cert and --ca-key must be used together');
-  }
-  const ca = certificate === undefined || key === undefined ? null : { certificate, key };
-  const request = {
-    ca,
-    allowOffline,
-    force,
-    timeoutMs: durationValue('--timeout', options.timeout),
-  };
+  const { allowOffline = false, force = false } = options;
+  const ca = caFiles(options);
+  const timeoutMs = durationValue('--timeout', options.timeout);
   const { rotate } = await import('../ca-rotation.ts');
   return withAgent(context, options, (agent) =>
-    rotate(request, {
-      agent,
-      clock: context.clock,
-      folder: pathsOf(options).pki,
-      printLine: (line) => context.terminal.err(`${line}\n`),
-    }),
+    rotate(
+      { ca, allowOffline, force, timeoutMs },
+      {
+        agent,
+        clock: context.clock,
+        folder: pathsOf(options).pki,
+        printLine: (line) => context.terminal.err(`${line}\n`),
+      },
+    ),
   );
 }
 

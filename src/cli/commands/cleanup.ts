@@ -12,22 +12,15 @@ import {
 } from '../../cli-common/context.ts';
 import { sweptText } from '../swept-text.ts';
 
-export const registerCleanup: Register = (program, context, done) => {
+export const registerCleanup: Register = (program, context) => {
   withOutput(program.command('cleanup').description('remove kernel state left by a stopped agent'))
     .option('--host', "also restore the host's sysctls, before uninstalling")
-    .action(
-      done(async (options: OutputOptions & { readonly host?: boolean }) => {
-        const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
-        const { sweepAfterAgent, sweepHost } = await import('../../linux/cleanup.ts');
-        const lock = await lockNamespace();
-        try {
-          const paths = pathsOf(options);
-          const done = options.host === true ? sweepHost(paths) : sweepAfterAgent(paths.dataDir);
-          print(context, options, done, sweptText(done) || 'nothing to clean up\n');
-        } finally {
-          lock.release();
-        }
-        return 0;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly host?: boolean }) => {
+      const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
+      const { sweepAfterAgent, sweepHost } = await import('../../linux/cleanup.ts');
+      using _lock = await lockNamespace();
+      const paths = pathsOf(options);
+      const done = options.host === true ? sweepHost(paths) : sweepAfterAgent(paths.dataDir);
+      print(context, options, done, sweptText(done) || 'nothing to clean up\n');
+    });
 };

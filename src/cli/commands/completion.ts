@@ -8,15 +8,12 @@ import { wordsOf } from '../completion/words.ts';
  * The script is generated from the program's commands, so all other commands must have been
  * registered before this one runs.
  */
-export const registerCompletion: Register = (program, { terminal }, done) => {
+export const registerCompletion: Register = (program, { terminal }) => {
   program
     .command('completion')
     .description('print a shell completion script')
     .addArgument(new Argument('<shell>').choices(Object.keys(scripts)))
-    .action(
-      done(async (shell: Shell) => {
-        terminal.out(scripts[shell](wordsOf(program)));
-        return 0;
-      }),
-    );
+    .action(async (shell: Shell) => {
+      terminal.out(scripts[shell](wordsOf(program)));
+    });
 };

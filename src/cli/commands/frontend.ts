@@ -27,7 +27,7 @@ const schedulers = ['round-robin', 'weighted', 'least-connections', 'source-hash
 const preferences = ['any', 'local'] as const;
 const dataPaths = ['auto', 'relay', 'nftables', 'ipvs', 'proxy', 'http', 'none'] as const;
 
-export const registerFrontend: Register = (program, context, done) => {
+export const registerFrontend: Register = (program, context) => {
   const frontend = program
     .command('frontend')
     .description('manage frontends, the ports of control-plane VIPs');
@@ -49,64 +49,55 @@ export const registerFrontend: Register = (program, context, done) => {
     )
     .option('--data-path <name>', dataPaths.join(', '), 'auto')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (name: string, options: AddOptions) => {
-        const { defaultHealthCheck } = await import('../../cluster/spec/defaults.ts');
-        const port = portValue('--port', options.port);
-        const memberPort = portValue('--member-port', options.memberPort ?? options.port);
-        const type = choiceValue('--check', options.check, checks);
-        const { checkHost: host, checkPath: path } = options;
-        if ((host ?? path) !== undefined && !type.startsWith('http')) {
-          throw new UsageError('--check-host and --check-path need --check http or https');
-        }
-        const edit = addFrontend({
-          name: matchingValue('the name', name, namePattern, nameRule),
-          vip: options.vip === undefined ? null : addressValue('--vip', options.vip),
-          port,
-          protocol: 'tcp',
-          dataPath: choiceValue('--data-path', options.dataPath, dataPaths),
-          scheduler: choiceValue('--scheduler', options.scheduler, schedulers),
-          prefer: choiceValue('--prefer', options.prefer, preferences),
-          memberPort: options.members ? memberPort : null,
-          healthCheck: {
-            ...defaultHealthCheck,
-            type,
-            path: path ?? defaultHealthCheck.path,
-            ...(host !== undefined && { host }),
-          },
-        });
-        await editSpec(context, options, edit);
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: AddOptions) => {
+      const { defaultHealthCheck } = await import('../../cluster/spec/defaults.ts');
+      const port = portValue('--port', options.port);
+      const memberPort = portValue('--member-port', options.memberPort ?? options.port);
+      const type = choiceValue('--check', options.check, checks);
+      const { checkHost: host, checkPath: path } = options;
+      if ((host ?? path) !== undefined && !type.startsWith('http')) {
+        throw new UsageError('--check-host and --check-path need --check http or https');
+      }
+      const edit = addFrontend({
+        name: matchingValue('the name', name, namePattern, nameRule),
+        vip: options.vip === undefined ? null : addressValue('--vip', options.vip),
+        port,
+        protocol: 'tcp',
+        dataPath: choiceValue('--data-path', options.dataPath, dataPaths),
+        scheduler: choiceValue('--scheduler', options.scheduler, schedulers),
+        prefer: choiceValue('--prefer', options.prefer, preferences),
+        memberPort: options.members ? memberPort : null,
+        healthCheck: {
+          ...defaultHealthCheck,
+          type,
+          path: path ?? defaultHealthCheck.path,
+          ...(host !== undefined && { host }),
+        },
+      });
+      await editSpec(context, options, edit);
+    });
 
   withOutput(frontend.command('remove').description('remove a frontend'))
     .argument('<name>')
     .option('--yes', 'confirm: the port stops answering')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (name: string, options: EditOptions) => {
-        await editSpec(context, options, removeFrontend(name));
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: EditOptions) => {
+      await editSpec(context, options, removeFrontend(name));
+    });
 
   withOutput(
     frontend.command('list').description('list the frontends as this node knows them'),
-  ).action(
-    done(async (options: OutputOptions) => {
-      const { frontends } = await readLists(context, options);
-      const rows = frontends.map((each) => [
-        each.name,
-        each.address,
-        String(each.port),
-        each.dataPath,
-        `${each.backends.filter((one) => one.state === 'up').length}/${each.backends.length}`,
-        each.dataPathReason,
-      ]);
-      const header = ['frontend', 'vip', 'port', 'data path', 'backends up', 'reason'];
-      print(context, options, { frontends }, table(header, rows));
-      return 0;
-    }),
-  );
+  ).action(async (options: OutputOptions) => {
+    const { frontends } = await readLists(context, options);
+    const rows = frontends.map((each) => [
+      each.name,
+      each.address,
+      String(each.port),
+      each.dataPath,
+      `${each.backends.filter((one) => one.state === 'up').length}/${each.backends.length}`,
+      each.dataPathReason,
+    ]);
+    const header = ['frontend', 'vip', 'port', 'data path', 'backends up', 'reason'];
+    print(context, options, { frontends }, table(header, rows));
+  });
 };

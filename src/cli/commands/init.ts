@@ -5,11 +5,19 @@ import { OperatingError } from '../../base/errors.ts';
 import {
   type Context,
   dataDirSuffix,
+  depsOf,
   pathsOf,
   print,
   type Register,
   withOutput,
 } from '../../cli-common/context.ts';
+import {
+  type CaOptions,
+  caFiles,
+  httpListenFlag,
+  type NetworkOptions,
+  networkValues,
+} from '../../cli-common/node-flags.ts';
 import {
   type RoutingOptions,
   routingRequest,
@@ -21,7 +29,6 @@ import {
   choiceValue,
   durationValue,
   endpointValue,
-  interfaceValue,
   isDhcpVip,
   joined,
   listed,
@@ -31,7 +38,7 @@ import {
 } from '../../cli-common/values.ts';
 import { vipNameOf } from '../../cli-common/vip-name.ts';
 import { apiEndpointOf, distributionNamed } from '../../cluster/distributions.ts';
-import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, formatEndpoint } from '../../config/endpoint.ts';
+import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { namePattern, nameRule } from '../../config/names.ts';
 import type { InitRequest } from '../../prepare/init.ts';
 import type { ExistingNode } from '../../prepare/node-dir.ts';
@@ -43,21 +50,16 @@ import {
 } from '../setup/distribution.ts';
 import { checkNow, finishSetup, type StartOptions, startText, withNow } from '../setup/start.ts';
 
-export interface InitOptions extends StartOptions, RoutingOptions {
+export interface InitOptions extends StartOptions, RoutingOptions, NetworkOptions, CaOptions {
   /** Absent for a cluster that serves only Services. */
   readonly vip?: string;
   readonly vipPort: string;
   readonly backendPort: string;
   readonly frontend: readonly string[];
-  readonly interface?: string;
   readonly name?: string;
   readonly clusterName: string;
-  readonly advertise?: string;
-  readonly httpListen?: string;
   readonly tokenFile?: string;
   readonly tokenTtl?: string;
-  readonly caCert?: string;
-  readonly caKey?: string;
   readonly peers?: string;
   readonly beside?: boolean;
 }
@@ -95,14 +97,11 @@ export function withClusterOptions(command: Command): Command {
     .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
     .option('--name <name>', 'node name (default: the host name)')
     .option('--cluster-name <name>', 'name of the cluster', 'holdfast')
-    .option(
-      '--http-listen <host:port>',
-      `address of the status page and metrics (127.0.0.1:${DEFAULT_HTTP_PORT})`,
-    );
+    .option(...httpListenFlag);
   return withRoutingFlags(command);
 }
 
-export const registerInit: Register = (program, context, done) => {
+export const registerInit: Register = (program, context) => {
   withClusterOptions(
     withNow(withOutput(program.command('init').description('create a cluster on this host'))),
   )
@@ -113,44 +112,37 @@ export const registerInit: Register = (program, context, done) => {
     .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--peers <hosts>', 'refuse if one of these hosts already runs a cluster', joined)
     .option('--beside', 'leave the VIP with its current tool until `migrate run`')
-    .action(
-      done(async (options: InitOptions) => {
-        const paths = pathsOf(options);
-        const { existingNode } = await import('../../prepare/node-dir.ts');
-        const given = await requestOf(context, options);
-        const request = withDetectedPorts(options, given);
-        await checkNow(options);
-        const existing = await existingNode(paths);
-        if (existing !== null) {
-          const result = await already(existing, [given, request], options);
-          print(context, options, result, alreadyText(result));
-          if (options.now) await finishSetup(context, options);
-          return 0;
-        }
-        const { initCluster } = await import('../../prepare/init.ts');
-        const founded = await initCluster(request, {
-          paths,
-          clock: context.clock,
-          printLine: (line) => context.terminal.err(`${line}\n`),
-        });
-        const { config, token, caHash } = founded;
-        const joinCommand = joinCommandOf(config.advertise, token, caHash, options);
-        const result: InitResult = {
-          token,
-          caHash,
-          joinCommand,
-          clusterId: config.cluster.id,
-          clusterName: config.cluster.name,
-          nodeName: config.node.name,
-          dataDir: paths.dataDir,
-          already: false,
-        };
-        context.terminal.err(detectionNote(given, request));
-        print(context, options, result, foundedText(result, options, founded.tokenExpires));
-        await finishSetup(context, options, apiEndpointOf(founded.spec, config.advertise));
-        return 0;
-      }),
-    );
+    .action(async (options: InitOptions) => {
+      const paths = pathsOf(options);
+      const { existingNode } = await import('../../prepare/node-dir.ts');
+      const given = await requestOf(context, options);
+      const request = withDetectedPorts(options, given);
+      await checkNow(options);
+      const existing = await existingNode(paths);
+      if (existing !== null) {
+        const result = await already(existing, [given, request], options);
+        print(context, options, result, alreadyText(result));
+        if (options.now) await finishSetup(context, options);
+        return;
+      }
+      const { initCluster } = await import('../../prepare/init.ts');
+      const founded = await initCluster(request, depsOf(context, options));
+      const { config, token, caHash } = founded;
+      const joinCommand = joinCommandOf(config.advertise, token, caHash, options);
+      const result: InitResult = {
+        token,
+        caHash,
+        joinCommand,
+        clusterId: config.cluster.id,
+        clusterName: config.cluster.name,
+        nodeName: config.node.name,
+        dataDir: paths.dataDir,
+        already: false,
+      };
+      context.terminal.err(detectionNote(given, request));
+      print(context, options, result, foundedText(result, options, founded.tokenExpires));
+      await finishSetup(context, options, apiEndpointOf(founded.spec, config.advertise));
+    });
 };
 
 export async function requestOf(context: Context, options: InitOptions): Promise<InitRequest> {
@@ -158,20 +150,15 @@ export async function requestOf(context: Context, options: InitOptions): Promise
   // also calls this function, always with a name, and must run on systems other than Linux.
   const loadHost = () => import('../../prepare/host.ts');
   const { givenToken } = await import('../../prepare/secrets.ts');
-  const { tokenFile, tokenTtl, caCert, caKey, httpListen } = options;
-  if ((caCert === undefined) !== (caKey === undefined)) {
-    throw new UsageError('--ca-cert and --ca-key must be used together');
-  }
+  const { tokenFile, tokenTtl } = options;
+  const ca = caFiles(options);
   if (options.vip === undefined) refuseVipFlags(options);
   const vips = (options.vip?.split(',') ?? [])
     .map((text) => text.trim())
     .map((text) => (isDhcpVip(text) ? text : (vipNameOf(text) ?? vipValue('--vip', text))));
   if (new Set(vips).size !== vips.length) throw new UsageError('--vip names an address twice');
-  const advertise =
-    options.advertise === undefined
-      ? null
-      : endpointValue('--advertise', options.advertise, DEFAULT_GRPC_PORT);
-  if (advertise !== null && vips.includes(advertise.host)) {
+  const network = networkValues(options);
+  if (network.advertise !== null && vips.includes(network.advertise.host)) {
     throw new UsageError('--advertise must not be the VIP: use a fixed address of this host');
   }
   const frontends = options.frontend.map(frontendValue);
@@ -192,16 +179,10 @@ export async function requestOf(context: Context, options: InitOptions): Promise
     vipPort,
     backendPort: portValue('--backend-port', options.backendPort),
     frontends,
-    interface:
-      options.interface === undefined ? null : interfaceValue('--interface', options.interface),
-    advertise,
-    httpListen:
-      httpListen === undefined
-        ? null
-        : formatEndpoint(endpointValue('--http-listen', httpListen, DEFAULT_HTTP_PORT)),
+    ...network,
     token: await givenToken(context, tokenFile === undefined ? {} : { tokenFile }),
     ...(tokenTtl !== undefined && { tokenTtlMs: await tokenTtlValue(tokenTtl) }),
-    ca: caCert === undefined || caKey === undefined ? null : { certificate: caCert, key: caKey },
+    ca,
     routing: routingRequest(options),
     isBeside: options.beside === true,
     peers: (options.peers ?? '')

@@ -3,19 +3,21 @@ import { OperatingError } from '../../base/errors.ts';
 import {
   type Context,
   dataDirSuffix,
+  depsOf,
   pathsOf,
   print,
   type Register,
   withOutput,
 } from '../../cli-common/context.ts';
-import { UsageError } from '../../cli-common/usage.ts';
 import {
-  choiceValue,
-  endpointValue,
-  interfaceValue,
-  matchingValue,
-} from '../../cli-common/values.ts';
-import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, formatEndpoint } from '../../config/endpoint.ts';
+  caHashValue,
+  httpListenFlag,
+  type NetworkOptions,
+  networkValues,
+} from '../../cli-common/node-flags.ts';
+import { UsageError } from '../../cli-common/usage.ts';
+import { choiceValue, endpointValue, matchingValue } from '../../cli-common/values.ts';
+import { DEFAULT_GRPC_PORT } from '../../config/endpoint.ts';
 import { namePattern, nameRule } from '../../config/names.ts';
 import type { Paths } from '../../config/paths.ts';
 import type { JoinHostRequest } from '../../prepare/join.ts';
@@ -23,14 +25,11 @@ import type { ExistingNode } from '../../prepare/node-dir.ts';
 import { distributionOption } from '../setup/distribution.ts';
 import { checkNow, finishSetup, type StartOptions, startText, withNow } from '../setup/start.ts';
 
-interface JoinOptions extends StartOptions {
+interface JoinOptions extends StartOptions, NetworkOptions {
   readonly token?: string;
   readonly tokenFile?: string;
   readonly caHash: string;
   readonly name?: string;
-  readonly advertise?: string;
-  readonly interface?: string;
-  readonly httpListen?: string;
   readonly role?: string;
   readonly replace?: string;
 }
@@ -45,7 +44,7 @@ interface JoinResult {
   readonly already: boolean;
 }
 
-export const registerJoin: Register = (program, context, done) => {
+export const registerJoin: Register = (program, context) => {
   withNow(withOutput(program.command('join').description('add this host to a cluster')))
     .argument('<peer>', `HOST[:PORT] of any member (port ${DEFAULT_GRPC_PORT})`)
     .option('--token <token>', 'join token; prefer --token-file or HOLDFAST_TOKEN')
@@ -58,46 +57,36 @@ export const registerJoin: Register = (program, context, done) => {
       'address for peers (default: the source address toward them)',
     )
     .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
-    .option(
-      '--http-listen <host:port>',
-      `address of the status page and metrics (127.0.0.1:${DEFAULT_HTTP_PORT})`,
-    )
+    .option(...httpListenFlag)
     .option(
       '--role <role>',
       'voter, witness (no VIPs) or speaker (only Service VIPs); default: the token’s role, or voter',
     )
     .option('--replace <name>', 'replace a member whose disk is lost')
-    .action(
-      done(async (peer: string, options: JoinOptions) => {
-        const paths = pathsOf(options);
-        const { existingNode } = await import('../../prepare/node-dir.ts');
-        const request = await requestOf(context, peer, options);
-        await checkNow(options);
-        const existing = await existingNode(paths);
-        if (existing !== null) {
-          const result = await already(existing, request, paths);
-          print(
-            context,
-            options,
-            result,
-            `already a member of ${result.clusterName} as ${result.nodeName}; ` +
-              'nothing was changed\n',
-          );
-          if (options.now) await finishSetup(context, options);
-          return 0;
-        }
-        const { joinHost } = await import('../../prepare/join.ts');
-        const entered = await joinHost(requireToken(request), {
-          paths,
-          clock: context.clock,
-          printLine: (line) => context.terminal.err(`${line}\n`),
-        });
-        const result = resultOf(entered.config, paths, false);
-        print(context, options, result, enteredText(result, options));
-        await finishSetup(context, options);
-        return 0;
-      }),
-    );
+    .action(async (peer: string, options: JoinOptions) => {
+      const paths = pathsOf(options);
+      const { existingNode } = await import('../../prepare/node-dir.ts');
+      const request = await requestOf(context, peer, options);
+      await checkNow(options);
+      const existing = await existingNode(paths);
+      if (existing !== null) {
+        const result = await already(existing, request, paths);
+        print(
+          context,
+          options,
+          result,
+          `already a member of ${result.clusterName} as ${result.nodeName}; ` +
+            'nothing was changed\n',
+        );
+        if (options.now) await finishSetup(context, options);
+        return;
+      }
+      const { joinHost } = await import('../../prepare/join.ts');
+      const config = await joinHost(requireToken(request), depsOf(context, options));
+      const result = resultOf(config, paths, false);
+      print(context, options, result, enteredText(result, options));
+      await finishSetup(context, options);
+    });
 };
 
 type DraftRequest = Omit<JoinHostRequest, 'token'> & { readonly token: string | null };
@@ -109,7 +98,7 @@ async function requestOf(
 ): Promise<DraftRequest> {
   const { defaultNodeName } = await import('../../prepare/host.ts');
   const { givenToken } = await import('../../prepare/secrets.ts');
-  const { advertise, httpListen, replace } = options;
+  const { replace } = options;
   const { joinRoles, tokenRole } = await import('../../cluster/state/tokens.ts');
   const token = await givenToken(context, options);
   const role = choiceValue('--role', options.role ?? tokenRole(token ?? '') ?? 'voter', joinRoles);
@@ -119,22 +108,10 @@ async function requestOf(
   return {
     peer: endpointValue('the peer', peer, DEFAULT_GRPC_PORT),
     token,
-    caHash: matchingValue(
-      '--ca-hash',
-      options.caHash.toLowerCase(),
-      /^sha256:[0-9a-f]{64}$/,
-      'sha256: and 64 hexadecimal digits',
-    ),
+    caHash: caHashValue(options.caHash),
     name: matchingValue('--name', options.name ?? defaultNodeName(), namePattern, nameRule),
     role,
-    advertise:
-      advertise === undefined ? null : endpointValue('--advertise', advertise, DEFAULT_GRPC_PORT),
-    interface:
-      options.interface === undefined ? null : interfaceValue('--interface', options.interface),
-    httpListen:
-      httpListen === undefined
-        ? null
-        : formatEndpoint(endpointValue('--http-listen', httpListen, DEFAULT_HTTP_PORT)),
+    ...networkValues(options),
     replace:
       replace === undefined ? null : matchingValue('--replace', replace, namePattern, nameRule),
   };

@@ -17,32 +17,29 @@ import type { Operations } from '../../cluster/operations.ts';
 const MAX_ATTEMPTS = 20;
 const POLL_EVERY_MS = 150;
 
-export const registerLeave: Register = (program, context, done) => {
+export const registerLeave: Register = (program, context) => {
   withOutput(program.command('leave').description('permanently remove this host from its cluster'))
     .option('--force', 'even if the others lose their quorum')
-    .action(
-      done(async (options: OutputOptions & { readonly force?: boolean }) => {
-        const { self, cluster } = await withAgent(context, options, async (agent) => {
-          const status = await agent.status({ linearizable: false });
-          context.terminal.err(`removing ${status.self.name} from ${status.cluster.name} …\n`);
-          await remove(context, agent, status.self, options.force === true);
-          return status;
-        });
-        const { noteLeft } = await import('../../prepare/node-dir.ts');
-        await noteLeft(pathsOf(options), self.id);
-        const wipe = `holdfast reset --yes${dataDirSuffix(pathsOf(options))}`;
-        print(
-          context,
-          options,
-          { left: cluster.name, clusterId: cluster.id, nodeName: self.name },
-          `${self.name} has left ${cluster.name}. Next:\n` +
-            (context.environment.watchdogFile === undefined
-              ? `  systemctl disable --now holdfast && ${wipe}\n`
-              : '  remove its pod from this node\n'),
-        );
-        return 0;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly force?: boolean }) => {
+      const { self, cluster } = await withAgent(context, options, async (agent) => {
+        const status = await agent.status({ linearizable: false });
+        context.terminal.err(`removing ${status.self.name} from ${status.cluster.name} …\n`);
+        await remove(context, agent, status.self, options.force === true);
+        return status;
+      });
+      const { noteLeft } = await import('../../prepare/node-dir.ts');
+      await noteLeft(pathsOf(options), self.id);
+      const wipe = `holdfast reset --yes${dataDirSuffix(pathsOf(options))}`;
+      print(
+        context,
+        options,
+        { left: cluster.name, clusterId: cluster.id, nodeName: self.name },
+        `${self.name} has left ${cluster.name}. Next:\n` +
+          (context.environment.watchdogFile === undefined
+            ? `  systemctl disable --now holdfast && ${wipe}\n`
+            : '  remove its pod from this node\n'),
+      );
+    });
 };
 
 /**

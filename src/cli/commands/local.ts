@@ -4,16 +4,16 @@ import { OperatingError } from '../../base/errors.ts';
 import {
   type CommonOptions,
   type Context,
-  type Done,
   type OutputOptions,
   print,
   type Register,
   withDataDir,
   withOutput,
 } from '../../cli-common/context.ts';
+import { caHashValue } from '../../cli-common/node-flags.ts';
 import { count, shortTime, table } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
-import { endpointValue, joined, matchingValue, portValue } from '../../cli-common/values.ts';
+import { endpointValue, joined, portValue } from '../../cli-common/values.ts';
 import type { ApiServers } from '../../cluster/api-servers.ts';
 import { DEFAULT_GRPC_PORT, formatEndpoint } from '../../config/endpoint.ts';
 import { type LocalPaths, localPathsFor } from '../../config/paths.ts';
@@ -32,13 +32,12 @@ export const registerLocal: Register = (program, context, done) => {
   const local = program
     .command('local')
     .description('run an API server proxy on a worker node; works without the VIP');
-  addJoin(local, context, done);
+  addJoin(local, context);
   withDataDir(local.command('run').description('run the local proxy, as systemd does')).action(
-    done(async (options: CommonOptions) => {
+    async (options: CommonOptions) => {
       const { runLocal } = await import('../../local-proxy/run.ts');
       await runLocal(pathsOf(options), context.environment.notifySocket);
-      return 0;
-    }),
+    },
   );
   withOutput(local.command('status').description('probe the API servers and show the results'))
     .option('--check', 'exit with 1 if no API server responds')
@@ -52,31 +51,27 @@ export const registerLocal: Register = (program, context, done) => {
       }),
     );
   withOutput(local.command('leave').description('remove the local proxy configuration')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const removed = await forget(pathsOf(options));
       const text = removed.map((path) => `removed ${path}\n`).join('');
       print(context, options, { removed }, text || 'there was nothing to remove\n');
-      return 0;
-    }),
+    },
   );
   withDataDir(
     local
       .command('cleanup')
       .description('remove the VIP redirect of a killed proxy, as systemd does'),
-  ).action(
-    done(async () => {
-      const { releaseVips } = await import('../../linux/nftables/caught-vips.ts');
-      if (process.platform === 'linux') await releaseVips();
-      return 0;
-    }),
-  );
+  ).action(async () => {
+    const { releaseVips } = await import('../../linux/nftables/caught-vips.ts');
+    if (process.platform === 'linux') await releaseVips();
+  });
 };
 
 function pathsOf({ dataDir }: CommonOptions): LocalPaths {
   return localPathsFor(dataDir ?? null);
 }
 
-function addJoin(local: Command, context: Context, done: Done): void {
+function addJoin(local: Command, context: Context): void {
   withOutput(
     local.command('join').description('fetch the API server list from a member and store it'),
   )
@@ -87,22 +82,19 @@ function addJoin(local: Command, context: Context, done: Done): void {
     .option('--port <port>', 'frontend port to serve on 127.0.0.1; repeatable', joined)
     .option('--catch-vip', "also redirect this host's VIP connections to the proxy")
     .option('--no-catch-vip', 'undo the --catch-vip of an earlier join')
-    .action(
-      done(async (member: string, options: JoinOptions) => {
-        const paths = pathsOf(options);
-        const settings = await settingsOf(context, member, options);
-        const { askApiServers } = await import('../../rpc/discovery/client.ts');
-        const reported = await askApiServers({ ...settings, clock: context.clock });
-        requireServed(reported, settings.ports);
-        const { servedHere, writeWhole } = await import('../../local-proxy/settings.ts');
-        const servers = servedHere(reported, settings.ports);
-        await writeWhole(paths.servers, servers);
-        await writeWhole(paths.settings, settings);
-        const result = { ports: servers.ports, catchesVip: settings.catchVip };
-        print(context, options, result, await joinedText(servers, paths));
-        return 0;
-      }),
-    );
+    .action(async (member: string, options: JoinOptions) => {
+      const paths = pathsOf(options);
+      const settings = await settingsOf(context, member, options);
+      const { askApiServers } = await import('../../rpc/discovery/client.ts');
+      const reported = await askApiServers({ ...settings, clock: context.clock });
+      requireServed(reported, settings.ports);
+      const { servedHere, writeWhole } = await import('../../local-proxy/settings.ts');
+      const servers = servedHere(reported, settings.ports);
+      await writeWhole(paths.servers, servers);
+      await writeWhole(paths.settings, settings);
+      const result = { ports: servers.ports, catchesVip: settings.catchVip };
+      print(context, options, result, await joinedText(servers, paths));
+    });
 }
 
 /** A worker joins again when it gets a new token. The options that it then leaves out are kept. */
@@ -123,12 +115,7 @@ async function settingsOf(
   return {
     members: [formatEndpoint(endpointValue('the member', member, DEFAULT_GRPC_PORT))],
     token,
-    caHash: matchingValue(
-      '--ca-hash',
-      caHash.toLowerCase(),
-      /^sha256:[0-9a-f]{64}$/,
-      'sha256: and 64 hexadecimal digits',
-    ),
+    caHash: caHashValue(caHash),
     ports: [...new Set(ports ?? former?.ports ?? [6443])],
     catchVip: catchVip ?? former?.catchVip ?? false,
   };

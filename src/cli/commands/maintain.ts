@@ -15,7 +15,7 @@ import {
   withAgent,
   withDataDir,
 } from '../../cli-common/context.ts';
-import { applyEdit } from '../../cli-common/spec-change.ts';
+import { applyEdit, localSpec } from '../../cli-common/spec-change.ts';
 import { drainBackend } from '../../cli-common/spec-edit.ts';
 import { count } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
@@ -255,9 +255,7 @@ async function putBack(
 
 /** The longest that the health checks of the members' backends take to notice a failure. */
 async function detectionMs(agent: Operations): Promise<Millis> {
-  const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
-  const document = await agent.getSpec({ local: true });
-  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  const spec = await localSpec(agent);
   const times = spec.frontends
     .filter(({ backends }) => backends.members !== null)
     .map(({ healthCheck: { fall, intervalMs, timeoutMs } }) => fall * (intervalMs + timeoutMs));

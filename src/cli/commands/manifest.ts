@@ -26,7 +26,7 @@ const imagePattern = /^[a-z0-9[][\w.:/@[\]-]{0,511}$/i;
 const namespacePattern = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 const secretNamePattern = /^[a-z0-9](?:[a-z0-9.-]{0,251}[a-z0-9])?$/;
 
-export const registerManifest: Register = (program, context, done) => {
+export const registerManifest: Register = (program, context) => {
   const manifest = program
     .command('manifest')
     .description('print manifests that run Holdfast in pods');
@@ -36,17 +36,14 @@ export const registerManifest: Register = (program, context, done) => {
       .option('--agent-config <file>', 'path on each host of settings for a new agent.yaml')
       .option('--data-dir <dir>', 'host directory (default: /var/lib/holdfast and /etc/holdfast)')
       .addOption(new Option('-o, --output <format>', 'output format').choices(['yaml', 'json']))
-      .action(
-        done(async (options: ManifestOptions, command: Command) => {
-          if (build === daemonSet && options.name !== undefined) {
-            throw new UsageError('--name would give every node the same name: leave it out');
-          }
-          const resource = build(await workloadOf(context, command));
-          const { formatKubernetesYaml } = await import('../yaml.ts');
-          print(context, options, resource, formatKubernetesYaml(resource));
-          return 0;
-        }),
-      );
+      .action(async (options: ManifestOptions, command: Command) => {
+        if (build === daemonSet && options.name !== undefined) {
+          throw new UsageError('--name would give every node the same name: leave it out');
+        }
+        const resource = build(await workloadOf(context, command));
+        const { formatKubernetesYaml } = await import('../yaml.ts');
+        print(context, options, resource, formatKubernetesYaml(resource));
+      });
   const secretFile = ['--secret-file <file>', 'path of the bootstrap secret on each host'] as const;
   add('pod', staticPod)
     .description('print a static pod')
@@ -58,29 +55,23 @@ export const registerManifest: Register = (program, context, done) => {
   manifest
     .command('crds')
     .description('print the CustomResourceDefinitions for pools and BGP peers')
-    .action(
-      done(async () => {
-        context.terminal.out((await import('../manifest/documents.ts')).definitionsYaml());
-        return 0;
-      }),
-    );
+    .action(async () => {
+      context.terminal.out((await import('../manifest/documents.ts')).definitionsYaml());
+    });
   manifest
     .command('install')
     .description('print the objects of the Helm chart, for LoadBalancer Services')
     .option('--address-range <range>', 'addresses of the default pool, as FIRST-LAST or a CIDR')
     .option('-f, --values <file>', "a file with the chart's values")
     .option('-n, --namespace <name>', 'an existing namespace', 'holdfast-system')
-    .action(
-      done(async ({ namespace, values, addressRange }: InstallOptions) => {
-        const { installationYaml, readValues } = await import('../manifest/documents.ts');
-        const release = {
-          namespace: matchingValue('--namespace', namespace, namespacePattern, 'a namespace name'),
-          values: await readValues(values, addressRange),
-        };
-        context.terminal.out(installationYaml(release));
-        return 0;
-      }),
-    );
+    .action(async ({ namespace, values, addressRange }: InstallOptions) => {
+      const { installationYaml, readValues } = await import('../manifest/documents.ts');
+      const release = {
+        namespace: matchingValue('--namespace', namespace, namespacePattern, 'a namespace name'),
+        values: await readValues(values, addressRange),
+      };
+      context.terminal.out(installationYaml(release));
+    });
 };
 
 async function workloadOf(context: Context, command: Command): Promise<Workload> {

@@ -4,7 +4,6 @@ import type { Command } from 'commander';
 import {
   type CommonOptions,
   type Context,
-  type Done,
   type OutputOptions,
   pathsOf,
   print,
@@ -43,29 +42,25 @@ export const registerMember: Register = (program, context, done) => {
     .description('list, drain, change and remove members; check a safe stop');
 
   withOutput(member.command('list').description('list the members as this node knows them')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const { members, view } = await readLists(context, options);
       print(context, options, { view, members }, memberTable(members));
-      return 0;
-    }),
+    },
   );
 
   withOutput(member.command('remove').description('permanently remove a member from the cluster'))
     .argument('<name>')
     .option('--force', 'even if the cluster loses quorum')
-    .action(
-      done(async (name: string, options: ForceOptions) => {
-        context.terminal.err(`removing ${name} …\n`);
-        const result = await withAgent(context, options, (agent) =>
-          agent.removeMember({ name, force: options.force === true }),
-        );
-        print(context, options, result, `${result.removed} is no longer a member\n`);
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: ForceOptions) => {
+      context.terminal.err(`removing ${name} …\n`);
+      const result = await withAgent(context, options, (agent) =>
+        agent.removeMember({ name, force: options.force === true }),
+      );
+      print(context, options, result, `${result.removed} is no longer a member\n`);
+    });
 
-  registerChanges(member, context, done);
-  registerRenumber(member, context, done);
+  registerChanges(member, context);
+  registerRenumber(member, context);
 
   withOutput(
     member
@@ -88,22 +83,19 @@ export const registerMember: Register = (program, context, done) => {
     );
 };
 
-function registerChanges(member: Command, context: Context, done: Done): void {
+function registerChanges(member: Command, context: Context): void {
   withOutput(
     member
       .command('promote')
       .description('promote a learner, even if the number of voters becomes even'),
   )
     .argument('<name>')
-    .action(
-      done(async (name: string, options: OutputOptions) => {
-        const result = await withAgent(context, options, (agent) => agent.promoteMember(name));
-        for (const warning of result.warnings) context.terminal.err(`warning: ${warning}\n`);
-        const how = result.changed ? 'is a voter now' : 'was a voter already';
-        print(context, options, result, `${name} ${how}; voters: ${result.voters}\n`);
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: OutputOptions) => {
+      const result = await withAgent(context, options, (agent) => agent.promoteMember(name));
+      for (const warning of result.warnings) context.terminal.err(`warning: ${warning}\n`);
+      const how = result.changed ? 'is a voter now' : 'was a voter already';
+      print(context, options, result, `${name} ${how}; voters: ${result.voters}\n`);
+    });
 
   withOutput(member.command('set').description('set a member’s priority or address'))
     .argument('<name>')
@@ -112,80 +104,70 @@ function registerChanges(member: Command, context: Context, done: Done): void {
       `-${MOST_PRIORITY} to ${MOST_PRIORITY}; higher is preferred as leader (0)`,
     )
     .option('--address <host:port>', 'new advertised address of the member')
-    .action(
-      done(async (name: string, options: SetOptions) => {
-        const { priority, address } = options;
-        if (priority === undefined && address === undefined) {
-          throw new UsageError('nothing to set: use --priority N or --address HOST[:PORT]');
-        }
-        return change(context, options, {
-          name,
-          draining: null,
-          force: false,
-          priority:
-            priority === undefined
-              ? null
-              : integerValue('--priority', priority, -MOST_PRIORITY, MOST_PRIORITY),
-          address:
-            address === undefined
-              ? null
-              : formatEndpoint(endpointValue('--address', address, DEFAULT_GRPC_PORT)),
-        });
-      }),
-    );
+    .action(async (name: string, options: SetOptions) => {
+      const { priority, address } = options;
+      if (priority === undefined && address === undefined) {
+        throw new UsageError('nothing to set: use --priority N or --address HOST[:PORT]');
+      }
+      await change(context, options, {
+        name,
+        draining: null,
+        force: false,
+        priority:
+          priority === undefined
+            ? null
+            : integerValue('--priority', priority, -MOST_PRIORITY, MOST_PRIORITY),
+        address:
+          address === undefined
+            ? null
+            : formatEndpoint(endpointValue('--address', address, DEFAULT_GRPC_PORT)),
+      });
+    });
 
   withOutput(
     member.command('drain').description('move a member’s VIPs to others, and keep them away'),
   )
     .argument('<name>')
     .option('--force', 'also take down the VIPs that no other member can serve')
-    .action(
-      done(async (name: string, options: ForceOptions) => {
-        const force = options.force === true;
-        const nothing = { priority: null, address: null };
-        return change(context, options, { name, ...nothing, draining: true, force });
-      }),
-    );
+    .action(async (name: string, options: ForceOptions) => {
+      const force = options.force === true;
+      const nothing = { priority: null, address: null };
+      await change(context, options, { name, ...nothing, draining: true, force });
+    });
 
   withOutput(member.command('undrain').description('let a drained member hold VIPs again'))
     .argument('<name>')
-    .action(
-      done(async (name: string, options: OutputOptions) => {
-        const nothing = { priority: null, address: null };
-        return change(context, options, { name, ...nothing, draining: false, force: false });
-      }),
-    );
+    .action(async (name: string, options: OutputOptions) => {
+      const nothing = { priority: null, address: null };
+      await change(context, options, { name, ...nothing, draining: false, force: false });
+    });
 }
 
-function registerRenumber(member: Command, context: Context, done: Done): void {
+function registerRenumber(member: Command, context: Context): void {
   withOutput(
     member.command('renumber').description('record new member addresses here; needs no leader'),
   )
     .argument('<name=address...>', 'every member whose address changed, as NAME=HOST[:PORT]')
-    .action(
-      done(async (assignments: readonly string[], options: OutputOptions) => {
-        const { renumber } = await import('../../prepare/renumber.ts');
-        const cluster = await readStatus(context, options);
-        const members = await renumber(pathsOf(options), cluster, assignments);
-        const lines = members.map(({ name, from, to }) => `${name}: ${from} -> ${to}\n`);
-        const isPod = context.environment.watchdogFile !== undefined;
-        const restart = isPod ? 'restart this pod' : '`systemctl restart holdfast`';
-        const next = `Next: ${restart}, and repeat both steps on every member.\n`;
-        print(context, options, { members }, lines.join('') + next);
-        return 0;
-      }),
-    );
+    .action(async (assignments: readonly string[], options: OutputOptions) => {
+      const { renumber } = await import('../../prepare/renumber.ts');
+      const cluster = await readStatus(context, options);
+      const members = await renumber(pathsOf(options), cluster, assignments);
+      const lines = members.map(({ name, from, to }) => `${name}: ${from} -> ${to}\n`);
+      const isPod = context.environment.watchdogFile !== undefined;
+      const restart = isPod ? 'restart this pod' : '`systemctl restart holdfast`';
+      const next = `Next: ${restart}, and repeat both steps on every member.\n`;
+      print(context, options, { members }, lines.join('') + next);
+    });
 }
 
 async function change(
   context: Context,
   options: OutputOptions,
   request: MemberSetRequest,
-): Promise<0> {
+): Promise<void> {
   const result = await withAgent(context, options, (agent) => agent.setMember(request));
   const text = result.changed ? `${result.name} updated` : `${result.name} unchanged`;
   print(context, options, result, `${text}\n${keptVipsText(result)}`);
-  return 0;
 }
 
 /** Names the Service VIPs that stay on a drained member; empty if there are none. */

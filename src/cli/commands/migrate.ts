@@ -6,6 +6,7 @@ import type { Command } from 'commander';
 import { OperatingError } from '../../base/errors.ts';
 import {
   type Context,
+  depsOf,
   type ExitCode,
   type OutputOptions,
   pathsOf,
@@ -215,9 +216,5 @@ function withDeps<T>(
   options: OutputOptions,
   act: (deps: MigrationDeps) => Promise<T>,
 ): Promise<T> {
-  const printLine = (sentence: string): void => context.terminal.err(`${sentence}\n`);
-  const { clock } = context;
-  return withAgent(context, options, (agent) =>
-    act({ clock, agent, printLine, paths: pathsOf(options) }),
-  );
+  return withAgent(context, options, (agent) => act({ ...depsOf(context, options), agent }));
 }

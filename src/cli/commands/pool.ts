@@ -18,7 +18,7 @@ import {
   withPeers,
   withRoutingFlags,
 } from '../../cli-common/routing-flags.ts';
-import { type EditOptions, editSpec } from '../../cli-common/spec-change.ts';
+import { type EditOptions, editSpec, localSpec } from '../../cli-common/spec-change.ts';
 import { addPool, removePool } from '../../cli-common/spec-edit.ts';
 import { table } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
@@ -83,7 +83,7 @@ export const gatewayFlag = [
   'reply to routed clients through this router; one per IP family',
 ] as const;
 
-export const registerPool: Register = (program, context, done) => {
+export const registerPool: Register = (program, context) => {
   const pool = program
     .command('pool')
     .description('manage address pools for Services: add, remove, release, list');
@@ -137,71 +137,56 @@ export const registerPool: Register = (program, context, done) => {
       'only to the BGP peer with this name or address; repeatable',
       joined,
     )
-    .action(
-      done(async (name: string, addresses: string[], options: AddOptions) => {
-        const { announcement, peers } = routingRequest(options);
-        const wanted = {
-          ...poolFrom(name, addresses, options),
-          ...selectionFrom(options),
-          ...announcementOf({
-            ...announcement,
-            arp: options.arp,
-            peers: options.toPeer?.split(','),
-            ...aggregationFrom(options),
-          }),
-        };
-        const add = addPool(wanted, { onQuorumLoss: 'keep' });
-        await editSpec(context, options, (spec) => withPeers(add(spec), peers));
-        await warnOfPool(context, wanted);
-        return 0;
-      }),
-    );
+    .action(async (name: string, addresses: string[], options: AddOptions) => {
+      const { announcement, peers } = routingRequest(options);
+      const wanted = {
+        ...poolFrom(name, addresses, options),
+        ...selectionFrom(options),
+        ...announcementOf({
+          ...announcement,
+          arp: options.arp,
+          peers: options.toPeer?.split(','),
+          ...aggregationFrom(options),
+        }),
+      };
+      const add = addPool(wanted, { onQuorumLoss: 'keep' });
+      await editSpec(context, options, (spec) => withPeers(add(spec), peers));
+      await warnOfPool(context, wanted);
+    });
 
   withOutput(pool.command('remove').description('remove an address pool'))
     .argument('<name>')
     .option('--yes', 'confirm: its Services lose their addresses')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (name: string, options: EditOptions) => {
-        await editSpec(context, options, removePool(name));
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: EditOptions) => {
+      await editSpec(context, options, removePool(name));
+    });
 
   withOutput(pool.command('release').description('free retained and reserved addresses'))
     .argument('<name>', 'a pool, or one address')
     .option('--yes', 'confirm: its Services lose their addresses')
-    .action(
-      done(async (name: string, options: EditOptions) => {
-        const request = { name, yes: options.yes === true };
-        const result = await withAgent(context, options, (agent) => agent.releasePool(request));
-        const { services, reservations = [] } = result;
-        const lines = [
-          services.length > 0 && `released the addresses of ${count(services.length, 'Service')}\n`,
-          reservations.length > 0 && `ended the reservation of ${abridged(reservations)}\n`,
-        ];
-        print(context, options, result, lines.filter(Boolean).join(''));
-        return 0;
-      }),
-    );
+    .action(async (name: string, options: EditOptions) => {
+      const request = { name, yes: options.yes === true };
+      const result = await withAgent(context, options, (agent) => agent.releasePool(request));
+      const { services, reservations = [] } = result;
+      const lines = [
+        services.length > 0 && `released the addresses of ${count(services.length, 'Service')}\n`,
+        reservations.length > 0 && `ended the reservation of ${abridged(reservations)}\n`,
+      ];
+      print(context, options, result, lines.filter(Boolean).join(''));
+    });
 
   withOutput(pool.command('list').description('list the pools as this node knows them')).action(
-    done(async (options: OutputOptions) => {
-      const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
-      const [document, { services }] = await withAgent(context, options, (agent) =>
-        Promise.all([
-          agent.getSpec({ local: true }),
-          agent.status({ linearizable: false, allServices: true }),
-        ]),
+    async (options: OutputOptions) => {
+      const [spec, { services }] = await withAgent(context, options, (agent) =>
+        Promise.all([localSpec(agent), agent.status({ linearizable: false, allServices: true })]),
       );
-      const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
       const pools = [...(spec.pools ?? []), ...(services?.addressPools ?? [])];
       print(context, options, { pools }, poolTable(pools));
       for (const { name, emptyBecause } of services?.pools ?? []) {
         if (emptyBecause) context.terminal.err(`warning: pool ${name} is empty: ${emptyBecause}\n`);
       }
-      return 0;
-    }),
+    },
   );
 };
 

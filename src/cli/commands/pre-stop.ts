@@ -20,37 +20,34 @@ import { podServer } from '../pod-flags.ts';
 const POLL_MS: Millis = 250;
 const UNINSTALL_POLL_MS: Millis = 2_000;
 
-export const registerPreStop: Register = (program, context, done) => {
+export const registerPreStop: Register = (program, context) => {
   withDataDir(program.command('pre-stop').description('in a pod: wait while other members restart'))
     .option('--timeout <duration>', 'stop waiting after this time', '20s')
-    .action(
-      done(async (options: CommonOptions & { readonly timeout: string }) => {
-        const { clock } = context;
-        const deadline = clock.now() + durationValue('--timeout', options.timeout);
-        const hasTime = (): boolean => clock.now() < deadline;
-        const waiting = withAgent(context, options, async (agent) => {
-          let name: string | undefined;
-          const mayStop = async (): Promise<boolean> => {
-            name ??= (await agent.status({ linearizable: false, brief: true })).self.name;
-            return (await agent.requestStopTurn({ name })).ok;
-          };
-          for (
-            let checkAt = clock.now() + UNINSTALL_POLL_MS;
-            hasTime();
-            await sleep(clock, POLL_MS)
-          ) {
-            if (await mayStop().catch((error) => errorCode(error) === 'agent-down')) return;
-            if (clock.now() < checkAt) continue;
-            if (await isUninstalled(context).catch(() => false)) return;
-            checkAt = clock.now() + UNINSTALL_POLL_MS;
-          }
-        });
-        // Errors are ignored. If the agent is not running, for example, it has no VIP to hand over,
-        // and the pod may stop at once.
-        await waiting.catch(() => undefined);
-        return 0;
-      }),
-    );
+    .action(async (options: CommonOptions & { readonly timeout: string }) => {
+      const { clock } = context;
+      const deadline = clock.now() + durationValue('--timeout', options.timeout);
+      const hasTime = (): boolean => clock.now() < deadline;
+      const waiting = withAgent(context, options, async (agent) => {
+        let name: string | undefined;
+        const mayStop = async (): Promise<boolean> => {
+          name ??= (await agent.status({ linearizable: false, brief: true })).self.name;
+          return (await agent.requestStopTurn({ name })).ok;
+        };
+        for (
+          let checkAt = clock.now() + UNINSTALL_POLL_MS;
+          hasTime();
+          await sleep(clock, POLL_MS)
+        ) {
+          if (await mayStop().catch((error) => errorCode(error) === 'agent-down')) return;
+          if (clock.now() < checkAt) continue;
+          if (await isUninstalled(context).catch(() => false)) return;
+          checkAt = clock.now() + UNINSTALL_POLL_MS;
+        }
+      });
+      // Errors are ignored. If the agent is not running, for example, it has no VIP to hand over,
+      // and the pod may stop at once.
+      await waiting.catch(() => undefined);
+    });
 };
 
 /**

@@ -14,8 +14,9 @@ import {
   withAgent,
   withOutput,
 } from '../../cli-common/context.ts';
+import { localSpec } from '../../cli-common/spec-change.ts';
 import { table } from '../../cli-common/table.ts';
-import { countValue } from '../../cli-common/values.ts';
+import { integerValue } from '../../cli-common/values.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { FrontendSpec } from '../../cluster/spec/spec.ts';
 import { Members } from '../rebalance/members.ts';
@@ -45,7 +46,7 @@ export const registerRebalance: Register = (program, context, done) => {
     .option('--dry-run', 'show the imbalance without closing connections')
     .action(
       done((options: RebalanceOptions) => {
-        const rate = countValue('--rate', options.rate, RATE_MAX);
+        const rate = integerValue('--rate', options.rate, 1, RATE_MAX);
         return withAgent(context, options, (agent) => rebalance(context, agent, options, rate));
       }),
     );
@@ -81,9 +82,7 @@ async function chosen(
   name: string | null,
   printLine: (sentence: string) => void,
 ): Promise<readonly FrontendSpec[]> {
-  const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
-  const document = await agent.getSpec({ local: true });
-  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  const spec = await localSpec(agent);
   const wanted = spec.frontends.filter((frontend) => name === null || frontend.name === name);
   if (wanted.length === 0) {
     const names = spec.frontends.map((frontend) => frontend.name).join(', ');

@@ -7,6 +7,7 @@
 import { OperatingError } from '../../base/errors.ts';
 import {
   dataDirSuffix,
+  depsOf,
   type OutputOptions,
   pathsOf,
   print,
@@ -21,7 +22,7 @@ interface RecoverOptions extends OutputOptions {
   readonly yes?: boolean;
 }
 
-export const registerRecover: Register = (program, context, done) => {
+export const registerRecover: Register = (program, context) => {
   withOutput(
     program
       .command('recover')
@@ -34,36 +35,27 @@ export const registerRecover: Register = (program, context, done) => {
       joined,
     )
     .option('--yes', 'confirm that the fenced members will never run again')
-    .action(
-      done(async (options: RecoverOptions) => {
-        const paths = pathsOf(options);
-        const fenced = namesValue('--fenced', options.fenced);
-        if (options.yes !== true) throw unconfirmed(fenced);
-        const { recoverNode } = await import('../../prepare/recover.ts');
-        const result = await recoverNode(fenced, {
-          paths,
-          clock: context.clock,
-          printLine: (line) => context.terminal.err(`${line}\n`),
-        });
-        const start =
-          paths.given === null
-            ? 'systemctl start holdfast'
-            : `holdfast agent${dataDirSuffix(paths)}`;
-        const text =
-          `${result.nodeName} is now the only member of ${result.clusterName}. Next, on this ` +
-          'host:\n' +
-          `  ${start}\n` +
-          `It waits ${span(result.waitMs)} before it takes the VIP, until any earlier lease ` +
-          'has expired.\n\n' +
-          `${result.fenced.join(', ')} must not restart with their old data. On each, before ` +
-          'the agent starts:\n' +
-          '  holdfast reset --yes\n' +
-          'Then run the join command that this prints on this host:\n' +
-          '  holdfast token create --print-join-command\n';
-        print(context, options, result, text);
-        return 0;
-      }),
-    );
+    .action(async (options: RecoverOptions) => {
+      const paths = pathsOf(options);
+      const fenced = namesValue('--fenced', options.fenced);
+      if (options.yes !== true) throw unconfirmed(fenced);
+      const { recoverNode } = await import('../../prepare/recover.ts');
+      const result = await recoverNode(fenced, depsOf(context, options));
+      const start =
+        paths.given === null ? 'systemctl start holdfast' : `holdfast agent${dataDirSuffix(paths)}`;
+      const text =
+        `${result.nodeName} is now the only member of ${result.clusterName}. Next, on this ` +
+        'host:\n' +
+        `  ${start}\n` +
+        `It waits ${span(result.waitMs)} before it takes the VIP, until any earlier lease ` +
+        'has expired.\n\n' +
+        `${result.fenced.join(', ')} must not restart with their old data. On each, before ` +
+        'the agent starts:\n' +
+        '  holdfast reset --yes\n' +
+        'Then run the join command that this prints on this host:\n' +
+        '  holdfast token create --print-join-command\n';
+      print(context, options, result, text);
+    });
 };
 
 function unconfirmed(fenced: readonly string[]): OperatingError {

@@ -13,32 +13,25 @@ import {
 import type { Paths } from '../../config/paths.ts';
 import { sweptText } from '../swept-text.ts';
 
-export const registerReset: Register = (program, context, done) => {
+export const registerReset: Register = (program, context) => {
   withOutput(
     program.command('reset').description('delete the data, keys and configuration of this host'),
   )
     .option('--yes', 'confirm permanent deletion')
-    .action(
-      done(async (options: OutputOptions & { readonly yes?: boolean }) => {
-        const paths = pathsOf(options);
-        const { hasLeft, wipeLogsSetAside, wipeNode } = await import('../../prepare/node-dir.ts');
-        if (options.yes !== true) throw unconfirmed(paths, await hasLeft(paths));
-        // Unlike the lock below, the socket also shows an agent in another network namespace.
-        if ((await probeUnixSocket(paths.socket)) === null) throw agentRunning(paths.dataDir);
-        const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
-        const { sweepHost } = await import('../../linux/cleanup.ts');
-        const lock = await lockNamespace();
-        try {
-          const { removed: ofHost, ...host } = sweepHost(paths);
-          const oldLogs = await wipeLogsSetAside(paths);
-          const done = { removed: [...ofHost, ...oldLogs, ...(await wipeNode(paths))], ...host };
-          print(context, options, done, sweptText(done) || 'there was nothing to wipe\n');
-        } finally {
-          lock.release();
-        }
-        return 0;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly yes?: boolean }) => {
+      const paths = pathsOf(options);
+      const { hasLeft, wipeLogsSetAside, wipeNode } = await import('../../prepare/node-dir.ts');
+      if (options.yes !== true) throw unconfirmed(paths, await hasLeft(paths));
+      // Unlike the lock below, the socket also shows an agent in another network namespace.
+      if ((await probeUnixSocket(paths.socket)) === null) throw agentRunning(paths.dataDir);
+      const { lockNamespace } = await import('../../linux/process/netns-lock.ts');
+      const { sweepHost } = await import('../../linux/cleanup.ts');
+      using _lock = await lockNamespace();
+      const { removed: ofHost, ...host } = sweepHost(paths);
+      const oldLogs = await wipeLogsSetAside(paths);
+      const done = { removed: [...ofHost, ...oldLogs, ...(await wipeNode(paths))], ...host };
+      print(context, options, done, sweptText(done) || 'there was nothing to wipe\n');
+    });
 };
 
 function unconfirmed(paths: Paths, left: boolean): OperatingError {

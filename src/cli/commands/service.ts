@@ -35,7 +35,7 @@ export const registerService: Register = (program, context, done) => {
     .description('list, check and rebalance Services of type LoadBalancer');
 
   withOutput(service.command('list').description('list all Service VIPs and their holders')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const { services, verdict, cluster, warnings } = await withAgent(context, options, (agent) =>
         agent.status({ linearizable: false, allServices: true }),
       );
@@ -50,8 +50,7 @@ export const registerService: Register = (program, context, done) => {
         { vips },
         serviceTable(vips, Number.POSITIVE_INFINITY) + spreadTable(vips),
       );
-      return 0;
-    }),
+    },
   );
 
   withOutput(

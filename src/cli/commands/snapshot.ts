@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { errorCode, OperatingError } from '../../base/errors.ts';
 import {
   type Context,
-  type Done,
+  depsOf,
   type OutputOptions,
   pathsOf,
   print,
@@ -12,28 +12,22 @@ import {
   withOutput,
 } from '../../cli-common/context.ts';
 import { readInput } from '../../cli-common/input.ts';
-import { UsageError } from '../../cli-common/usage.ts';
 import {
-  endpointValue,
-  interfaceValue,
-  joined,
-  matchingValue,
-  namesValue,
-} from '../../cli-common/values.ts';
+  type CaOptions,
+  caFiles,
+  httpListenFlag,
+  type NetworkOptions,
+  networkValues,
+} from '../../cli-common/node-flags.ts';
+import { joined, matchingValue, namesValue } from '../../cli-common/values.ts';
 import type { SavedSnapshot } from '../../cluster/operations.ts';
-import { DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, formatEndpoint } from '../../config/endpoint.ts';
 import { namePattern, nameRule } from '../../config/names.ts';
 import type { RestoreRequest } from '../../prepare/restore.ts';
 import { restoreSteps } from '../restore-steps.ts';
 
-interface RestoreOptions extends OutputOptions {
+interface RestoreOptions extends OutputOptions, NetworkOptions, CaOptions {
   readonly fenced?: string;
   readonly name?: string;
-  readonly interface?: string;
-  readonly advertise?: string;
-  readonly httpListen?: string;
-  readonly caCert?: string;
-  readonly caKey?: string;
   readonly yes?: boolean;
 }
 
@@ -43,29 +37,26 @@ interface RestoreOptions extends OutputOptions {
  */
 const MAX_SNAPSHOT_BYTES = 256 * 1024 * 1024;
 
-export const registerSnapshot: Register = (program, context, done) => {
+export const registerSnapshot: Register = (program, context) => {
   const snapshot = program.command('snapshot').description('back up and restore the cluster state');
 
   withOutput(snapshot.command('save').description('save the state to a file'))
     .argument('<file>', '- for standard output')
-    .action(
-      done(async (file: string, options: OutputOptions) => {
-        const saved = await savedState(context, options);
-        const { snapshotText, writeSnapshot } = await import('../../prepare/save.ts');
-        const text = snapshotText(saved);
-        if (file === '-') {
-          context.terminal.out(text);
-          return 0;
-        }
-        await writeSnapshot(file, text);
-        const { index, term } = saved;
-        const line = `saved the state up to entry ${index} (term ${term}) to ${file}\n`;
-        print(context, options, { file, index, term }, line);
-        return 0;
-      }),
-    );
+    .action(async (file: string, options: OutputOptions) => {
+      const saved = await savedState(context, options);
+      const { snapshotText, writeSnapshot } = await import('../../prepare/save.ts');
+      const text = snapshotText(saved);
+      if (file === '-') {
+        context.terminal.out(text);
+        return;
+      }
+      await writeSnapshot(file, text);
+      const { index, term } = saved;
+      const line = `saved the state up to entry ${index} (term ${term}) to ${file}\n`;
+      print(context, options, { file, index, term }, line);
+    });
 
-  registerRestore(snapshot, context, done);
+  registerRestore(snapshot, context);
 };
 
 /**
@@ -89,7 +80,7 @@ async function savedState(context: Context, options: OutputOptions): Promise<Sav
   }
 }
 
-function registerRestore(snapshot: Command, context: Context, done: Done): void {
+function registerRestore(snapshot: Command, context: Context): void {
   withOutput(
     snapshot.command('restore').description('create a new cluster on this host from a file'),
   )
@@ -98,28 +89,18 @@ function registerRestore(snapshot: Command, context: Context, done: Done): void 
     .option('--name <name>', 'node name (default: the previous one, or the host name)')
     .option('--interface <name>', 'VIP interface on this host (default: chosen by subnet)')
     .option('--advertise <host:port>', "address for peers (default: from the VIP's subnet)")
-    .option(
-      '--http-listen <host:port>',
-      `address of the status page and metrics (127.0.0.1:${DEFAULT_HTTP_PORT})`,
-    )
+    .option(...httpListenFlag)
     .option('--ca-cert <file>', 'issue the cluster CA from this CA (PEM); needs --ca-key')
     .option('--ca-key <file>', 'key of --ca-cert (PEM); used once, never stored')
     .option('--yes', "confirm: replace this node's data and leave its cluster")
-    .action(
-      done(async (file: string, options: RestoreOptions) => {
-        const request = await requestOf(context, file, options);
-        const paths = pathsOf(options);
-        if (options.yes !== true) throw unconfirmed(paths.dataDir);
-        const { restoreSnapshot } = await import('../../prepare/restore.ts');
-        const result = await restoreSnapshot(request, {
-          paths,
-          clock: context.clock,
-          printLine: (line) => context.terminal.err(`${line}\n`),
-        });
-        print(context, options, result, restoreSteps(result, paths));
-        return 0;
-      }),
-    );
+    .action(async (file: string, options: RestoreOptions) => {
+      const request = await requestOf(context, file, options);
+      const paths = pathsOf(options);
+      if (options.yes !== true) throw unconfirmed(paths.dataDir);
+      const { restoreSnapshot } = await import('../../prepare/restore.ts');
+      const result = await restoreSnapshot(request, depsOf(context, options));
+      print(context, options, result, restoreSteps(result, paths));
+    });
 }
 
 async function requestOf(
@@ -127,21 +108,13 @@ async function requestOf(
   file: string,
   options: RestoreOptions,
 ): Promise<RestoreRequest> {
-  const { advertise, caCert, caKey, fenced, httpListen, interface: link } = options;
-  if ((caCert === undefined) !== (caKey === undefined)) {
-    throw new UsageError('--ca-cert and --ca-key must be used together');
-  }
+  const { fenced } = options;
+  const ca = caFiles(options);
   return {
     fenced: fenced === undefined ? [] : namesValue('--fenced', fenced),
     name: await nameOf(options),
-    interface: link === undefined ? null : interfaceValue('--interface', link),
-    advertise:
-      advertise === undefined ? null : endpointValue('--advertise', advertise, DEFAULT_GRPC_PORT),
-    httpListen:
-      httpListen === undefined
-        ? null
-        : formatEndpoint(endpointValue('--http-listen', httpListen, DEFAULT_HTTP_PORT)),
-    ca: caCert === undefined || caKey === undefined ? null : { certificate: caCert, key: caKey },
+    ...networkValues(options),
+    ca,
     text: await readInput(context.terminal, file, MAX_SNAPSHOT_BYTES),
   };
 }

@@ -9,7 +9,7 @@ import {
 } from '../../cli-common/context.ts';
 import { shortTime, table } from '../../cli-common/table.ts';
 import { UsageError } from '../../cli-common/usage.ts';
-import { choiceValue, countValue, durationValue } from '../../cli-common/values.ts';
+import { choiceValue, durationValue, integerValue } from '../../cli-common/values.ts';
 import type { CreatedToken, Operations } from '../../cluster/operations.ts';
 
 interface CreateOptions extends OutputOptions {
@@ -24,7 +24,7 @@ interface CreateOptions extends OutputOptions {
 /** The limit for `--uses`. It is far above the number of hosts in any cluster. */
 const MAX_USES = 10_000;
 
-export const registerToken: Register = (program, context, done) => {
+export const registerToken: Register = (program, context) => {
   const token = program.command('token').description('create, list and revoke tokens');
 
   withOutput(token.command('create').description('create a join token or a worker token'))
@@ -37,21 +37,18 @@ export const registerToken: Register = (program, context, done) => {
     .option('--uses <n>', 'maximum number of joins (default: unlimited)')
     .option('--description <text>', 'note shown by `token list`', '')
     .option('--print-join-command', 'print only the join command')
-    .action(
-      done(async (options: CreateOptions) => {
-        const created = await withAgent(context, options, (agent) => create(agent, options));
-        const text =
-          options.printJoinCommand === true
-            ? `${created.joinCommand}\n`
-            : `${created.token}\n\nThe token expires at ${shortTime(created.expires)}. ` +
-              `On the new host, run:\n  ${created.joinCommand}\n`;
-        print(context, options, created, text);
-        return 0;
-      }),
-    );
+    .action(async (options: CreateOptions) => {
+      const created = await withAgent(context, options, (agent) => create(agent, options));
+      const text =
+        options.printJoinCommand === true
+          ? `${created.joinCommand}\n`
+          : `${created.token}\n\nThe token expires at ${shortTime(created.expires)}. ` +
+            `On the new host, run:\n  ${created.joinCommand}\n`;
+      print(context, options, created, text);
+    });
 
   withOutput(token.command('list').description('list the tokens, without their secrets')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const tokens = await withAgent(context, options, (agent) => agent.listTokens());
       const rows = tokens.map((each) => [
         each.id,
@@ -61,21 +58,17 @@ export const registerToken: Register = (program, context, done) => {
       ]);
       const text = table(['token', 'expires', 'uses left', 'description'], rows);
       print(context, options, { tokens }, text);
-      return 0;
-    }),
+    },
   );
 
   withOutput(token.command('revoke').description('revoke a token immediately'))
     .argument('<id>', 'the token ID: the part before the dot')
-    .action(
-      done(async (given: string, options: CommonOptions) => {
-        // If the whole token is given, send only its public ID.
-        const id = given.split('.')[0] ?? given;
-        await withAgent(context, options, (agent) => agent.revokeToken(id));
-        print(context, options, { revoked: id }, `the token ${id} is revoked\n`);
-        return 0;
-      }),
-    );
+    .action(async (given: string, options: CommonOptions) => {
+      // If the whole token is given, send only its public ID.
+      const id = given.split('.')[0] ?? given;
+      await withAgent(context, options, (agent) => agent.revokeToken(id));
+      print(context, options, { revoked: id }, `the token ${id} is revoked\n`);
+    });
 };
 
 async function create(agent: Operations, options: CreateOptions): Promise<CreatedToken> {
@@ -89,7 +82,7 @@ async function create(agent: Operations, options: CreateOptions): Promise<Create
   const use = local ? 'local' : joinsAs;
   const request = {
     ttlMs: ttl === undefined ? defaultTokenTtlMs[use] : durationValue('--ttl', ttl),
-    uses: uses === undefined ? null : countValue('--uses', uses, MAX_USES),
+    uses: uses === undefined ? null : integerValue('--uses', uses, 1, MAX_USES),
     description,
     token: null,
   };

@@ -7,16 +7,13 @@ import {
   withOutput,
 } from '../../cli-common/context.ts';
 
-export const registerTransfer: Register = (program, context, done) => {
+export const registerTransfer: Register = (program, context) => {
   withOutput(
     program.command('transfer').description('move the control-plane VIP to another member'),
   )
     .argument('[name]', 'the member (default: the best one)')
-    .action(
-      done(async (name: string | undefined, options: OutputOptions) => {
-        const result = await withAgent(context, options, (agent) => agent.transfer(name ?? null));
-        print(context, options, result, `${result.leader} is now the leader\n`);
-        return 0;
-      }),
-    );
+    .action(async (name: string | undefined, options: OutputOptions) => {
+      const result = await withAgent(context, options, (agent) => agent.transfer(name ?? null));
+      print(context, options, result, `${result.leader} is now the leader\n`);
+    });
 };

@@ -8,12 +8,11 @@ import {
 } from '../../cli-common/context.ts';
 import { version } from '../../config/version.ts';
 
-export const registerVersion: Register = (program, { terminal }, done) => {
+export const registerVersion: Register = (program, { terminal }) => {
   withOutput(program.command('version').description('print the version')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       if (options.output === 'json') printJson(terminal, { version, node: process.version });
       else terminal.out(`holdfast ${version} (Node.js ${process.version})\n`);
-      return 0;
-    }),
+    },
   );
 };

@@ -29,70 +29,63 @@ interface AddOptions extends EditOptions, RoutingOptions {
 
 export type NewVip = Pick<VipSpec, 'address' | 'dhcp' | 'dnsName'>;
 
-export const registerVip: Register = (program, context, done) => {
+export const registerVip: Register = (program, context) => {
   const vip = program.command('vip').description('manage control-plane VIPs: add, remove, list');
 
   const add = withOutput(vip.command('add').description('add a VIP'))
     .argument('<address>', 'an IP address, a DNS name, or dhcp[:CLIENT-ID]')
     .option('--interface <name>', 'VIP interface (default: chosen by subnet)')
     .option('--dry-run', 'show what would change, and change nothing');
-  withRoutingFlags(add).action(
-    done(async (given: string, options: AddOptions) => {
-      const link =
-        options.interface === undefined ? null : interfaceValue('--interface', options.interface);
-      const { announcement, peers } = routingRequest(options);
-      const adding = (vips: readonly NewVip[]): SpecEdit => {
-        const edits = vips.map(({ address, ...origin }) =>
-          addVip(address, link, { ...announcement, ...origin }),
+  withRoutingFlags(add).action(async (given: string, options: AddOptions) => {
+    const link =
+      options.interface === undefined ? null : interfaceValue('--interface', options.interface);
+    const { announcement, peers } = routingRequest(options);
+    const adding = (vips: readonly NewVip[]): SpecEdit => {
+      const edits = vips.map(({ address, ...origin }) =>
+        addVip(address, link, { ...announcement, ...origin }),
+      );
+      return (spec) =>
+        withPeers(
+          edits.reduce((edited, edit) => edit(edited), spec),
+          peers,
         );
-        return (spec) =>
-          withPeers(
-            edits.reduce((edited, edit) => edit(edited), spec),
-            peers,
-          );
-      };
-      const check = async (vip: NewVip): Promise<boolean> => {
-        let isNew = true;
-        await applyEdit(context, { ...options, dryRun: true }, (spec) => {
-          isNew = spec.vips.every(({ address }) => address !== vip.address);
-          return adding([vip])(spec);
-        });
-        return isNew;
-      };
-      const vips = await obtainVips(context, given, link, options.dryRun === true ? null : check);
-      let commands: readonly string[] = [];
-      await editSpec(context, options, (spec) => {
-        const bare = vips
-          .map(({ address }) => address)
-          .filter((address) => spec.frontends.every((frontend) => frontend.vip !== address));
-        commands = frontendCommands(spec, bare);
-        return adding(vips)(spec);
+    };
+    const check = async (vip: NewVip): Promise<boolean> => {
+      let isNew = true;
+      await applyEdit(context, { ...options, dryRun: true }, (spec) => {
+        isNew = spec.vips.every(({ address }) => address !== vip.address);
+        return adding([vip])(spec);
       });
-      if (commands.length > 0 && options.output !== 'json') {
-        const lines = commands.map((command) => `  ${command}\n`).join('');
-        context.terminal.err(`This VIP has no frontend yet. For the Kubernetes API:\n${lines}`);
-      }
-      return 0;
-    }),
-  );
+      return isNew;
+    };
+    const vips = await obtainVips(context, given, link, options.dryRun === true ? null : check);
+    let commands: readonly string[] = [];
+    await editSpec(context, options, (spec) => {
+      const bare = vips
+        .map(({ address }) => address)
+        .filter((address) => spec.frontends.every((frontend) => frontend.vip !== address));
+      commands = frontendCommands(spec, bare);
+      return adding(vips)(spec);
+    });
+    if (commands.length > 0 && options.output !== 'json') {
+      const lines = commands.map((command) => `  ${command}\n`).join('');
+      context.terminal.err(`This VIP has no frontend yet. For the Kubernetes API:\n${lines}`);
+    }
+  });
 
   withOutput(vip.command('remove').description('remove a VIP and its frontends'))
     .argument('<address>')
     .option('--yes', 'confirm: the VIP stops answering')
     .option('--dry-run', 'show what would change, and change nothing')
-    .action(
-      done(async (given: string, options: EditOptions) => {
-        await editSpec(context, options, removeVip(addressValue('the VIP', given)));
-        return 0;
-      }),
-    );
+    .action(async (given: string, options: EditOptions) => {
+      await editSpec(context, options, removeVip(addressValue('the VIP', given)));
+    });
 
   withOutput(vip.command('list').description('list the VIPs as this node knows them')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const { vips } = await readLists(context, options);
       print(context, options, { vips }, vipTable(vips));
-      return 0;
-    }),
+    },
   );
 };
 

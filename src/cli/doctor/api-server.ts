@@ -5,6 +5,7 @@
  */
 import { optionalText } from '../../base/optional-files.ts';
 import { type Context, withAgent } from '../../cli-common/context.ts';
+import { localSpec } from '../../cli-common/spec-change.ts';
 import type { Paths } from '../../config/paths.ts';
 import { commandLines } from '../../linux/host/inspection.ts';
 import { refusalOf } from '../rebalance/refusals.ts';
@@ -43,11 +44,9 @@ export function hasGoaway(words: readonly string[]): boolean {
 }
 
 async function spreadFrontends(context: Context, paths: Paths): Promise<readonly string[]> {
-  const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
   const options = paths.given === null ? {} : { dataDir: paths.given };
   try {
-    const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
-    const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+    const spec = await withAgent(context, options, localSpec);
     return spec.frontends.filter((each) => refusalOf(each) === null).map(({ name }) => name);
   } catch {
     return [];

@@ -26,7 +26,7 @@ export async function apiBackends(
   members: readonly MemberStatus[],
 ): Promise<readonly Backend[]> {
   const document = await agent.getSpec({ local: false });
-  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  const { spec } = parseSpecDocument(document);
   const port = spec.frontends.find(isKubernetesApi)?.backends.members?.port;
   if (port === undefined) return [];
   return members

@@ -11,6 +11,7 @@ import {
   pathsOf,
   withAgent,
 } from '../../cli-common/context.ts';
+import { localSpec } from '../../cli-common/spec-change.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { type ApiEndpoint, apiEndpointOf } from '../../cluster/distributions.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
@@ -141,9 +142,7 @@ async function currentEndpoint(
   options: StartOptions,
   { members, self }: StatusDocument,
 ): Promise<ApiEndpoint | null> {
-  const { parseSpecDocument } = await import('../../cluster/spec/parse.ts');
-  const document = await withAgent(context, options, (agent) => agent.getSpec({ local: true }));
-  const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
+  const spec = await withAgent(context, options, localSpec);
   return apiEndpointOf(spec, members.find(({ name }) => name === self.name)?.address ?? '');
 }
 
