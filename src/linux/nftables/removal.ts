@@ -8,7 +8,7 @@ import type { NetlinkRequest } from '../netlink/socket.ts';
 import {
   elementsQuery,
   NFTA_TABLE_NAME,
-  NftFamily,
+  type NftFamily,
   namesPayload,
   nft,
   querySocket,
