@@ -511,6 +511,8 @@ export interface SelfTest<Other = never> {
 export interface IpForwarding {
   /** The sysctl that is off, although NAT from the VIP to these backends needs it; or null. */
   missingSysctl(vip: string, backends: readonly { readonly address: string }[]): string | null;
+  /** Whether this host has addresses on several interfaces, on each of which clients may arrive. */
+  isMultihomed(): boolean;
   /** Call when routes or sysctls have changed. Returns whether an answer may be different now. */
   refresh(): boolean;
 }

@@ -143,6 +143,12 @@ export class KernelPaths implements HostPaths {
     return this.#deps.ipForwarding?.missingSysctl(...nat) ?? null;
   }
 
+  /** Whether the relay may get clients on another interface, and cannot pass them on with NAT. */
+  strandsClients({ address, backends }: DesiredFrontend): boolean {
+    const host = this.#deps.ipForwarding;
+    return host?.missingSysctl(address, backends) != null && host.isMultihomed();
+  }
+
   unavailable(kind: Kind): string | null {
     const fault = this.nftFault();
     if (fault !== null) return fault;

@@ -59,7 +59,7 @@ export class RelayPlanner {
       // clients that run on this host are still balanced by the relay's rules.
       plan: this.#kernel.lacksListener(name) ? withoutLocal(view) : view.plan,
       ownFirst: prefer === 'local',
-      cannotForward: this.#kernel.missingSysctl(frontend.address, frontend.backends) !== null,
+      cannotForward: this.#kernel.strandsClients(frontend),
       absent: this.absent,
       reaches: (backend) => this.#kernel.reaches(name, 'relay', backend),
       isShut: this.#kernel.isShut(name),

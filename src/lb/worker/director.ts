@@ -83,11 +83,13 @@ export class WorkerDirector {
 
   /**
    * Whether the proxy should accept this frontend's clients. When a frontend changes to a kernel
-   * path, the proxy continues until that path has taken over.
+   * path, the proxy continues until that path has taken over. It also stands by for the clients
+   * that the relay cannot pass on to another host.
    */
   #isCarried(frontend: DesiredFrontend): boolean {
     const { name } = frontend;
     const [path, kernel] = [this.#state.pathOf(name), this.#kernel];
+    if (path === 'relay' && kernel.strandsClients(frontend)) return true;
     // The path is resolved again, because a self-test may have passed since `path` was chosen in an
     // earlier turn of the event loop.
     if (isUserspace(path) && isUserspace(resolveDataPath(frontend, kernel).dataPath)) {

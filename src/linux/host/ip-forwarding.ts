@@ -10,9 +10,9 @@ import { ipBytes, ipFamily } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import type { ForwardPlan, IpForwarding } from '../../lb/ports.ts';
-import { RTN_LOCAL } from '../constants.ts';
+import { RT_SCOPE_UNIVERSE, RTN_LOCAL } from '../constants.ts';
 import { interfaceName } from '../libc.ts';
-import { decodeHops, lookUpRoute, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { decodeHops, listAddresses, lookUpRoute, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { changeSetting, dotted, settingOf } from './sysctls.ts';
 
@@ -31,6 +31,7 @@ interface Route {
 export class HostForwarding implements IpForwarding {
   readonly #routes = new Map<string, Route>();
   readonly #isOff = new Map<string, boolean>();
+  #isMultihomed: boolean | undefined;
 
   missingSysctl(vip: string, backends: readonly { readonly address: string }[]): string | null {
     const family = ipFamily(vip) ?? 4;
@@ -46,13 +47,24 @@ export class HostForwarding implements IpForwarding {
     return missing === undefined ? null : dotted(missing);
   }
 
+  isMultihomed(): boolean {
+    if (this.#isMultihomed !== undefined) return this.#isMultihomed;
+    using socket = new NetlinkSocket(NETLINK_ROUTE);
+    const addresses = listAddresses(socket).filter(({ scope }) => scope === RT_SCOPE_UNIVERSE);
+    this.#isMultihomed = new Set(addresses.map(({ index }) => index)).size > 1;
+    return this.#isMultihomed;
+  }
+
   refresh(): boolean {
     const [settings, routes] = [[...this.#isOff], [...this.#routes]];
+    const wasMultihomed = this.#isMultihomed;
+    this.#isMultihomed = undefined;
     this.#isOff.clear();
     this.#routes.clear();
     if (settings.some(([name, wasOff]) => this.#readsOff(name) !== wasOff)) return true;
     // Routes matter only while a sysctl is off.
     if (!settings.some(([, isOff]) => isOff)) return false;
+    if (wasMultihomed !== undefined && wasMultihomed !== this.isMultihomed()) return true;
     if (routes.length > MAX_COMPARED_ROUTES) return true;
     return routes.some(([address, route]) => !sameData(route, this.#routeTo(address)));
   }

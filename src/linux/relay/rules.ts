@@ -13,8 +13,9 @@
  * - `choose` balances clients on this host and in its pods, as the `nftables` data path does. If
  *   this host holds the VIP and uses another data path for a frontend (the `standby` sets), the
  *   chain leaves those clients to that path. On the holder, the chain also gets a client on another
- *   member if only that member's own backend is left. Without IP forwarding, only this host's
- *   backend can serve a client on another link, so `arriving` skips the chain (`unforwarded`).
+ *   member if only that member's own backend is left. Without IP forwarding, the chain cannot
+ *   serve a client on another link. `arriving` gives that client to this host's backend
+ *   (`unforwarded`), or leaves it to the proxy while that backend is not eligible (`proxied`).
  * - `retried` gives those local clients another backend when one refuses (retry-rules.ts). For
  *   clients on other hosts, the program does that by trying the next member.
  * - `unknown` resets packets that a member has forwarded here and that were not translated. They
@@ -113,7 +114,10 @@ export const relayTable: ForwardTable = {
       if (plan.attachedTo != null) put(`attached${family}`, end);
       if (plan.attachedTo === 'bridge') put('bridges', nftInterface(link));
       if (!leads) put(`standby${family}`, end);
-      if (leads && cannotForward) put(`unforwarded${family}`, end);
+      if (leads && cannotForward) {
+        const isOwnEligible = plan.backends.some(({ address }) => address === own?.address);
+        put(`${isOwnEligible ? 'unforwarded' : 'proxied'}${family}`, end);
+      }
       if (own === null) continue;
       const chain = `own_${chainOf(plan)}`;
       const counter = counterOf(plan, own);
@@ -182,6 +186,8 @@ ${CHOOSING}  }
     iifname @links goto take
     ip daddr . meta l4proto . th dport @unforwarded4 goto ends
     ip6 daddr . meta l4proto . th dport @unforwarded6 goto ends
+    ip daddr . meta l4proto . th dport @proxied4 return
+    ip6 daddr . meta l4proto . th dport @proxied6 return
     jump choose
   }
   chain leaving {
@@ -212,7 +218,7 @@ export function refusesClients(plan: HostedPlan): boolean {
 function declarations(): string {
   const byFamily = ([4, 6] as const).flatMap((family) => [
     declareSet(`relayed${family}`, [ADDRESS_TYPE[family]]),
-    ...['taken', 'standby', 'attached', 'unforwarded'].map((name) =>
+    ...['taken', 'standby', 'attached', 'unforwarded', 'proxied'].map((name) =>
       declareSet(name + family, endpointKey(family)),
     ),
   ]);

@@ -135,6 +135,9 @@ scenario('a client on another interface gets no backend that it cannot reach', a
   };
   assert.equal(await servers(), 'n1');
   assert.match(await shell(privateHost, 'nstat -asz TcpExtTCPSynRetrans'), /Retrans +0 /);
+  await scene.server('n1').setMode(500);
+  await until(async () => (await servers()) === 'n2,n3', { what: 'answers from the other hosts' });
+  await scene.server('n1').setMode('ok');
   await host.setForwarding(1);
   await until(async () => (await servers()) === 'n1,n2,n3', { what: 'answers from every host' });
   await host.setForwarding(0);

@@ -139,6 +139,7 @@ class World {
       },
       formerlyRelayed: this.formerlyRelayed,
       ipForwarding: {
+        isMultihomed: () => false,
         missingSysctl: (_, backends) =>
           this.forwards || backends.every(({ address }) => address === BACKENDS[0]?.address)
             ? null
