@@ -15,6 +15,7 @@ const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
   'nothing-served',
   'pool-deleted',
   'pool-exhausted',
+  'service-off-network',
   'speaker-token-expiring',
   'too-few-voters',
   'vip-given-up',
