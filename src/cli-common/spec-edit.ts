@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { OperatingError } from '../base/errors.ts';
-import { canonicalIp, hostPort } from '../base/ip.ts';
+import { type AddressPort, canonicalIp, hostPort } from '../base/ip.ts';
 import type {
   FrontendSpec,
   HealthCheckSpec,
@@ -28,12 +28,6 @@ export interface NewFrontend {
   /** The port on which every member serves as a backend; null if the members are no backends. */
   readonly memberPort: number | null;
   readonly healthCheck: HealthCheckSpec;
-}
-
-/** A backend outside the cluster's members, by address and port. */
-export interface BackendAddress {
-  readonly address: string;
-  readonly port: number;
 }
 
 export function addVip(
@@ -147,7 +141,7 @@ export function removeFrontend(name: string): SpecEdit {
 /** Adds a static backend. In an existing one, only the given settings are changed. */
 export function addBackend(
   frontendName: string | null,
-  backend: BackendAddress & Partial<Pick<StaticBackend, 'weight' | 'mode' | 'backup'>>,
+  backend: AddressPort & Partial<Pick<StaticBackend, 'weight' | 'mode' | 'backup'>>,
 ): SpecEdit {
   return (spec) => {
     const frontend = frontendName === null ? onlyFrontend(spec) : frontendNamed(spec, frontendName);
@@ -256,7 +250,7 @@ function onlyVip(spec: Spec): string {
   });
 }
 
-function isAt(backend: BackendAddress, other: BackendAddress): boolean {
+function isAt(backend: AddressPort, other: AddressPort): boolean {
   return backend.address === other.address && backend.port === other.port;
 }
 

@@ -11,7 +11,7 @@ import type { ConnectFailure } from '../health/health.ts';
 import type { TrustOptions } from '../health/tls-trust.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
 import type { ProxyBackend, ProxyPlan } from '../tcp/messages.ts';
-import { CONNECT_TIMEOUT_MS, FINAL_CONNECT_TIMEOUT_MS } from '../tcp/proxy.ts';
+import { CONNECT_TIMEOUT_MS, FINAL_CONNECT_TIMEOUT_MS, LOCAL_ERRORS } from '../tcp/proxy.ts';
 
 export interface UpstreamDeps {
   readonly clock: Clock;
@@ -178,15 +178,6 @@ export class Upstreams {
     return promise;
   }
 }
-
-/** Errors of this host, which say nothing about the backend. */
-const LOCAL_ERRORS: ReadonlySet<string> = new Set([
-  'EMFILE',
-  'ENFILE',
-  'ENOBUFS',
-  'ENOMEM',
-  'EADDRNOTAVAIL',
-]);
 
 function failureOf(error: Error): ConnectFailure {
   const reason = errorCode(error) ?? error.message;

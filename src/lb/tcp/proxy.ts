@@ -65,7 +65,7 @@ const NEWS = Readiness.readable | Readiness.failed | Readiness.over | Readiness.
 const LISTENER_TAG = 0;
 
 /** Errors of this host, which say nothing about the backend. */
-const LOCAL_ERRORS: ReadonlySet<string> = new Set([
+export const LOCAL_ERRORS: ReadonlySet<string> = new Set([
   'EMFILE',
   'ENFILE',
   'ENOBUFS',
