@@ -7,7 +7,7 @@ import type { Millis } from '../../../src/base/clock.ts';
 import type { Client, Clients } from './clients.ts';
 import type { Machine } from './machine.ts';
 import type { Rule, Violation } from './rules.ts';
-import { addressesOf, keyOf, subnetOf } from './scenario.ts';
+import { addressesOf, isOn, keyOf, subnetOf } from './scenario.ts';
 import type { Site } from './site.ts';
 import type { Steps } from './steps.ts';
 
@@ -113,12 +113,14 @@ function mayHold({ service }: Client, host: string): boolean {
   return service?.policy === 'Cluster' || service?.pods.includes(host) === true;
 }
 
-/** Whether the probe has the members that docs/guides/service-failover.md says it needs. */
+/** Whether the probe has the members that docs/design/probes.md says it needs. */
 function canCompare(client: Client | undefined, { machines, network, steps }: Situation): boolean {
-  const isLocal = client?.service?.policy === 'Local';
+  const [isLocal, address] = [client?.service?.policy === 'Local', client?.address ?? ''];
+  const isRetained = !steps.desired.pools.some((it) => addressesOf(it).includes(address));
+  if (isRetained && machines.some(({ plan }) => !isOn(subnetOf(address), plan))) return false;
   const probers = machines.filter(
     (it) =>
-      it.isAttached(subnetOf(client?.address ?? '')) &&
+      it.isAttached(subnetOf(address)) &&
       [...it.faults].every((fault) => fault === 'no-forwarding'),
   );
   if (isLocal && network.rejectsProbes) return false;
