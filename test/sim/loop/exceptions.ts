@@ -94,6 +94,15 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
+    name: 'A holder that has failed the probe stays blamed while no other member can probe it',
+    rules: ['verdict'],
+    reason: 'no client fails, and the last evidence is all that the leader has',
+    applies: ({ client, alarmedMember, message }, situation) =>
+      alarmedMember !== undefined &&
+      message.includes('service-not-forwarded') &&
+      probersOf(client, situation).length < 2,
+  },
+  {
     name: 'An address conflict is still reported for a minute after the device has gone',
     rules: ['verdict'],
     reason: 'no client fails, and a device that has left looks like one that is quiet',
@@ -113,17 +122,22 @@ function mayHold({ service }: Client, host: string): boolean {
   return service?.policy === 'Cluster' || service?.pods.includes(host) === true;
 }
 
+/** The members that can send probes on the link of the client's VIP. */
+function probersOf(client: Client | undefined, { machines }: Situation): Machine[] {
+  return machines.filter(
+    (it) =>
+      it.isAttached(subnetOf(client?.address ?? '')) &&
+      [...it.faults].every((fault) => fault === 'no-forwarding'),
+  );
+}
+
 /** Whether the probe has the members that docs/design/probes.md says it needs. */
-function canCompare(client: Client | undefined, { machines, network, steps }: Situation): boolean {
+function canCompare(client: Client | undefined, situation: Situation): boolean {
+  const { machines, network, steps } = situation;
   const [isLocal, address] = [client?.service?.policy === 'Local', client?.address ?? ''];
   const isRetained = !steps.desired.pools.some((it) => addressesOf(it).includes(address));
   if (isRetained && machines.some(({ plan }) => !isOn(subnetOf(address), plan))) return false;
-  const probers = machines.filter(
-    (it) =>
-      it.isAttached(subnetOf(address)) &&
-      [...it.faults].every((fault) => fault === 'no-forwarding'),
-  );
   if (isLocal && network.rejectsProbes) return false;
   const hasReference = client?.candidates.some(({ name }) => !steps.isDrained(name)) === true;
-  return hasReference && probers.length >= (isLocal ? 3 : 2);
+  return hasReference && probersOf(client, situation).length >= (isLocal ? 3 : 2);
 }
