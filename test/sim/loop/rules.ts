@@ -67,8 +67,10 @@ export function untruths(
     const isNamed = findings.some(({ subject, message }) =>
       [name, address].some((it) => `${subject} ${message}`.includes(it)),
     );
-    // A Service that waits for its first address has no clients yet.
-    const isPending = client.address === undefined && isNamed;
+    // A Service that waits for its first address has no clients yet. A controller that is cut off
+    // from the API server cannot name it, and reports its own failure instead.
+    const isCutOff = findings.some(({ code }) => code === 'controller-failing');
+    const isPending = client.address === undefined && (isNamed || isCutOff);
     if (isPending || (verdict !== 'healthy' && isNamed)) return [];
     return [{ rule: 'verdict', client, message: `${name}: ${failure}, but ${says}` }];
   });
