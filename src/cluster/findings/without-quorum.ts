@@ -7,6 +7,7 @@ const NEED_QUORUM: ReadonlySet<string> = new Set<FindingCode>([
   'address-retained',
   'ca-expiring',
   'certificate-expiring',
+  'cilium-table-unreadable',
   'cordon-keeps-vips',
   'health-check-unauthorized',
   'no-backend',
