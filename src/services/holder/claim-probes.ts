@@ -8,6 +8,7 @@
  * is sent only if the link is quiet.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
+import type { PoolSpec, Spec } from '../../cluster/spec/spec.ts';
 import { noServices } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -61,7 +62,15 @@ export class ClaimProbes {
     const now = this.#deps.clock.now();
     const { allocations, assignments } = state.services ?? noServices;
     this.#noteServed(now);
-    for (const vip of this.#servedAt.keys()) if (!allocations.has(vip)) this.#servedAt.delete(vip);
+    // An edit may put a VIP on another link, where its claim is a first claim again.
+    const moved = movedPools(this.#state.spec, state.spec);
+    for (const vip of this.#servedAt.keys()) {
+      const [before, after] = [this.#state.services?.allocations.get(vip), allocations.get(vip)];
+      const hasMoved = before !== undefined && before.interface !== after?.interface;
+      if (after !== undefined && !hasMoved && !moved.has(after.pool)) continue;
+      this.#servedAt.delete(vip);
+      this.#since = now;
+    }
     if (!hasGrant) this.#since = Number.POSITIVE_INFINITY;
     else if (assignments !== this.#state.services?.assignments) this.#since = now;
     else this.#since = Math.min(this.#since, now);
@@ -113,4 +122,15 @@ export class ClaimProbes {
     if (claim !== undefined) claim.isProbed = true;
     return true;
   }
+}
+
+/** The names of the pools that an edit has put on other links. */
+function movedPools(before: Spec, after: Spec): ReadonlySet<string> {
+  const linksOf = (pool: PoolSpec): string =>
+    [pool.interface, pool.interfaces, pool.announce, pool.arp].join();
+  const former = before === after ? [] : (before.pools ?? []);
+  const moved = former.filter((old) =>
+    after.pools?.some((pool) => pool.name === old.name && linksOf(pool) !== linksOf(old)),
+  );
+  return new Set(moved.map(({ name }) => name));
 }

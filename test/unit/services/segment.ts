@@ -312,6 +312,13 @@ export class SegmentCluster {
     this.#publish();
   }
 
+  editPool(fields: Partial<PoolSpec>): void {
+    const { spec } = this.#base;
+    const pools = spec.pools?.map((pool) => ({ ...pool, ...fields })) ?? [];
+    this.#base = { ...this.#base, spec: { ...spec, pools } };
+    this.#publish();
+  }
+
   kill(host: SegmentHost): void {
     void host.agent?.stop();
     host.agent = null;

@@ -91,3 +91,15 @@ test('a VIP whose probe waits for the ARP rate limit does not count as served', 
   await segment.run(5_000);
   assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
 });
+
+test('a VIP that comes to another link is left to the device there', async () => {
+  const { segment, cluster, first, second, plugIn } = begin({ pool: { interface: 'none' } });
+  plugIn();
+  await segment.run(10_000);
+  cluster.editPool({ interface: null });
+  await segment.run(500);
+  assert.deepEqual(first.agent?.refusals(), [vip]);
+  cluster.move(vip, second);
+  await segment.run(5_000);
+  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
+});
