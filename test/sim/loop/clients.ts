@@ -37,6 +37,8 @@ export interface Client {
 export class Clients {
   /** By address, the last Service that had it in its status, and when. */
   readonly lastUsers = new Map<string, { readonly service: Service; readonly at: Millis }>();
+  /** By address, when a Service's client was first and last served there. */
+  readonly served = new Map<string, { readonly since: Millis; readonly at: Millis }>();
   readonly #site: Site;
   readonly #steps: Steps;
   /** The control-plane VIPs that the cluster has served, and has had a quorum ever since. */
@@ -101,6 +103,10 @@ export class Clients {
     const canBeServed = hasQuorum && isValid && hasPlace && pods.length > 0;
     const failure =
       address === undefined ? 'it has no address' : network.whyUnserved(address, true);
+    if (address !== undefined && failure === null) {
+      const { since = world.now } = this.served.get(address) ?? {};
+      this.served.set(address, { since, at: world.now });
+    }
     const onLink = candidates.filter(({ plan }) => !address || isOn(subnetOf(address), plan));
     return { name, service, address, failure, canBeServed, candidates: onLink };
   }

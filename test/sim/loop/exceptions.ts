@@ -27,6 +27,8 @@ export interface Exception {
 
 const RESERVATION_MS: Millis = 30_000;
 const CONFLICT_ALARM_MS: Millis = 60_000;
+/** The other members take a VIP for served once its holder has kept it for this long. */
+const CLAIMED_MS: Millis = 3_000;
 
 export const exceptions: readonly Exception[] = [
   {
@@ -59,7 +61,27 @@ export const exceptions: readonly Exception[] = [
       client.candidates.every(({ name }) => steps.isDrained(name)) &&
       [...steps.faults]
         .flatMap(({ machines }) => machines)
-        .some(({ name }) => !steps.isDrained(name) && mayHold(client, name)),
+        .some(({ name }) => mayHold(client, name)),
+  },
+  {
+    name: "A device that appears right after a Service VIP's first claim blocks its failover",
+    rules: ['served'],
+    reason: 'MetalLB does not defend an address, so its clients end up at that device too',
+    applies: ({ client }, { clients, network }) => {
+      const { since = 0, at = 0 } = clients.served.get(client?.address ?? '') ?? {};
+      const isBlocked = client?.service != null && network.strays.has(client.address ?? '');
+      return isBlocked && at - since < CLAIMED_MS;
+    },
+  },
+  {
+    name: 'A retained address that no member can hold is not replaced while a member is silent',
+    rules: ['served'],
+    reason: 'MetalLB takes that address away at once, so the clients of the address fail too',
+    applies: ({ client }, { steps }) =>
+      client?.service != null &&
+      isRetained(client, steps) &&
+      client.candidates.length === 0 &&
+      [...steps.faults].some(({ machines }) => machines.length > 0),
   },
   {
     name: 'A Service without a ready endpoint does not change the verdict',
@@ -118,6 +140,11 @@ function holdersOf(client: Client | undefined, { network }: Situation): Machine[
   return network.holdersOf(client?.address ?? '');
 }
 
+function isRetained(client: Client | undefined, { desired }: Steps): boolean {
+  const address = client?.address;
+  return address !== undefined && !desired.pools.some((it) => addressesOf(it).includes(address));
+}
+
 function mayHold({ service }: Client, host: string): boolean {
   return service?.policy === 'Cluster' || service?.pods.includes(host) === true;
 }
@@ -135,8 +162,8 @@ function probersOf(client: Client | undefined, { machines }: Situation): Machine
 function canCompare(client: Client | undefined, situation: Situation): boolean {
   const { machines, network, steps } = situation;
   const [isLocal, address] = [client?.service?.policy === 'Local', client?.address ?? ''];
-  const isRetained = !steps.desired.pools.some((it) => addressesOf(it).includes(address));
-  if (isRetained && machines.some(({ plan }) => !isOn(subnetOf(address), plan))) return false;
+  const lacksLink = machines.some(({ plan }) => !isOn(subnetOf(address), plan));
+  if (lacksLink && isRetained(client, steps)) return false;
   if (isLocal && network.rejectsProbes) return false;
   const hasReference = client?.candidates.some(({ name }) => !steps.isDrained(name)) === true;
   return hasReference && probersOf(client, situation).length >= (isLocal ? 3 : 2);
