@@ -50,6 +50,7 @@ const soundKernel = {
 
 export class Agent {
   readonly process: SimProcess;
+  readonly startedAt: Millis;
   readonly brain: NodeBrain;
   /** Handles an administrator's commands. */
   readonly control: Operations;
@@ -64,6 +65,7 @@ export class Agent {
   constructor(site: Site, self: Machine, around: Surroundings) {
     const { clock, kernel, note } = around;
     this.process = clock;
+    this.startedAt = site.world.now;
     this.#site = site;
     this.#self = self;
     self.listeners.clear();

@@ -37,12 +37,13 @@ export interface Client {
 export class Clients {
   /** By address, the last Service that had it in its status, and when. */
   readonly lastUsers = new Map<string, { readonly service: Service; readonly at: Millis }>();
-  /** By address, when a Service's client was first and last served there. */
+  /** By address, the last span in which a Service's client was served there without a break. */
   readonly served = new Map<string, { readonly since: Millis; readonly at: Millis }>();
   readonly #site: Site;
   readonly #steps: Steps;
   /** The control-plane VIPs that the cluster has served, and has had a quorum ever since. */
   readonly #established = new Set<string>();
+  #observedAt: Millis = 0;
 
   constructor(site: Site, steps: Steps) {
     this.#site = site;
@@ -58,10 +59,12 @@ export class Clients {
     for (const it of this.#established)
       if (!hasQuorum || !vips.includes(it)) this.#established.delete(it);
     const hasHolder = hasQuorum && sound.some(({ name }) => !this.#steps.isDrained(name));
-    return [
+    const clients = [
       ...vips.map((address) => this.#ofControlPlane(address, hasHolder)),
       ...services.map((service) => this.#ofService(service, hasQuorum)),
     ];
+    this.#observedAt = this.#site.world.now;
+    return clients;
   }
 
   /** Whether nothing else has or wants the address that the Service requests, if any. */
@@ -104,7 +107,8 @@ export class Clients {
     const failure =
       address === undefined ? 'it has no address' : network.whyUnserved(address, true);
     if (address !== undefined && failure === null) {
-      const { since = world.now } = this.served.get(address) ?? {};
+      const last = this.served.get(address);
+      const since = last?.at === this.#observedAt ? last.since : world.now;
       this.served.set(address, { since, at: world.now });
     }
     const onLink = candidates.filter(({ plan }) => !address || isOn(subnetOf(address), plan));

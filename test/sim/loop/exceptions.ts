@@ -26,8 +26,8 @@ export interface Exception {
 }
 
 const RESERVATION_MS: Millis = 30_000;
-const CONFLICT_ALARM_MS: Millis = 60_000;
-/** The other members take a VIP for served once its holder has kept it for this long. */
+const LATE_ALARM_MS: Millis = 60_000;
+/** An agent takes a VIP for served once it has seen another member keep it for this long. */
 const CLAIMED_MS: Millis = 3_000;
 
 export const exceptions: readonly Exception[] = [
@@ -64,13 +64,15 @@ export const exceptions: readonly Exception[] = [
         .some(({ name }) => mayHold(client, name)),
   },
   {
-    name: "A device that appears right after a Service VIP's first claim blocks its failover",
+    name: 'A device blocks the failover of a Service VIP that no agent has seen served',
     rules: ['served'],
     reason: 'MetalLB does not defend an address, so its clients end up at that device too',
     applies: ({ client }, { clients, network }) => {
       const { since = 0, at = 0 } = clients.served.get(client?.address ?? '') ?? {};
       const isBlocked = client?.service != null && network.strays.has(client.address ?? '');
-      return isBlocked && at - since < CLAIMED_MS;
+      // A new agent must first get a grant.
+      const isNew = ({ agent }: Machine): boolean => (agent?.startedAt ?? at) > at - 2 * CLAIMED_MS;
+      return isBlocked && (at - since < CLAIMED_MS || client.candidates.every(isNew));
     },
   },
   {
@@ -104,14 +106,14 @@ export const exceptions: readonly Exception[] = [
       ),
   },
   {
-    name: 'A member that cannot reach a holder calls its VIP unserved',
+    name: "A member that cannot reach a holder's agent calls its VIP unserved",
     rules: ['verdict'],
     reason: 'no client fails, and to that member the holder looks dead',
     applies: ({ client, alarmedMember }, situation) => {
       const member = situation.machines.find(({ name }) => name === alarmedMember);
       if (member === undefined) return false;
       const isReached = (it: Machine): boolean =>
-        it === member || situation.network.passes(member, it);
+        it === member || (situation.network.passes(member, it) && !it.faults.has('hung-agent'));
       return !holdersOf(client, situation).some(isReached);
     },
   },
@@ -125,14 +127,14 @@ export const exceptions: readonly Exception[] = [
       probersOf(client, situation).length < 2,
   },
   {
-    name: 'An address conflict is still reported for a minute after the device has gone',
+    name: 'An address conflict, or a node that was down, is still reported for a minute',
     rules: ['verdict'],
-    reason: 'no client fails, and a device that has left looks like one that is quiet',
+    reason: 'no client fails, a device does not say that it has left, and a kubelet reports late',
     isBrief: true,
     applies: ({ client, message }, { world, steps }) =>
       client === undefined &&
-      message.includes('is also in use by') &&
-      world.now < steps.strayLeftAt + CONFLICT_ALARM_MS,
+      /is also in use by|has not reported its pods/.test(message) &&
+      world.now < steps.healedAt + LATE_ALARM_MS,
   },
 ];
 

@@ -33,8 +33,8 @@ export class Steps {
   readonly faults = new Set<ActiveFault>();
   /** The last commit, with the control-plane VIPs that the cluster has accepted. */
   desired: Desired;
-  /** When a stray device last left the network. */
-  strayLeftAt: Millis = -Infinity;
+  /** When a fault last ended. */
+  healedAt: Millis = -Infinity;
   readonly #site: Site;
   #lastTarget: Machine | undefined;
 
@@ -110,6 +110,7 @@ export class Steps {
     const add = (machines: readonly Machine[], undo: () => void): ActiveFault => {
       const heal = (): void => {
         this.faults.delete(active);
+        this.healedAt = world.now;
         undo();
       };
       const active = { ...fault, machines, heal };
@@ -119,10 +120,7 @@ export class Steps {
     if (kind === 'stray-device') {
       if (network.strays.has(target)) return null;
       network.strays.add(target);
-      return add([], () => {
-        network.strays.delete(target);
-        this.strayLeftAt = world.now;
-      });
+      return add([], () => network.strays.delete(target));
     }
     if (kind === 'probe-policy') {
       if (network.rejectsProbes) return null;
