@@ -28,7 +28,7 @@ export interface Exception {
 const RESERVATION_MS: Millis = 30_000;
 const LATE_ALARM_MS: Millis = 60_000;
 /** An agent takes a VIP for served once it has seen another member keep it for this long. */
-const CLAIMED_MS: Millis = 3_000;
+const CLAIMED_MS: Millis = 10_000;
 
 export const exceptions: readonly Exception[] = [
   {
@@ -70,8 +70,7 @@ export const exceptions: readonly Exception[] = [
     applies: ({ client }, { clients, network }) => {
       const { since = 0, at = 0 } = clients.served.get(client?.address ?? '') ?? {};
       const isBlocked = client?.service != null && network.strays.has(client.address ?? '');
-      // A new agent must first get a grant.
-      const isNew = ({ agent }: Machine): boolean => (agent?.startedAt ?? at) > at - 2 * CLAIMED_MS;
+      const isNew = ({ agent }: Machine): boolean => (agent?.startedAt ?? at) > at - CLAIMED_MS;
       return isBlocked && (at - since < CLAIMED_MS || client.candidates.every(isNew));
     },
   },
