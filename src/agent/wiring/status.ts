@@ -132,7 +132,7 @@ export function wireSources(c: Components): FactSources {
       ...hostSettingFaults(c.node.view(), settings),
       ...diskAlarms(c.node.diskProblem()),
       ...c.http.alarms(),
-      ...outdatedAgent(version, installedVersion()),
+      ...outdatedAgent(version, installedVersion(version)),
       ...voterVersions(c.node.view().state.members, clock.now()),
     ],
   };

@@ -107,7 +107,8 @@ async function readOnce(context: Context, options: StatusOptions): Promise<Answe
   const linearizable = options.linearizable === true;
   try {
     const ask = (agent: Operations) => agent.status({ linearizable });
-    const document = withOutdatedAgent(await withAgent(context, options, ask), installedVersion());
+    const answer = await withAgent(context, options, ask);
+    const document = withOutdatedAgent(answer, installedVersion(answer.self.version));
     return { document, agentRuns: true };
   } catch (error) {
     const isBare = error instanceof OperatingError && error.facts.isBare === true;

@@ -15,11 +15,13 @@ test('a program finds the version that was installed after it', () => {
   using prefix = mkdtempDisposableSync(join(tmpdir(), 'holdfast-installed-'));
   const library = join(prefix.path, 'lib/holdfast');
   const program = pathToFileURL(join(library, 'versions/0.9.0-abc/dist/main.js')).href;
-  assert.equal(installedVersion(program), null);
-  mkdirSync(join(library, 'current'), { recursive: true });
+  assert.equal(installedVersion('0.9.0', program), null);
+  for (const name of ['current', 'versions/0.9.0-abc'])
+    mkdirSync(join(library, name), { recursive: true });
   writeFileSync(join(library, 'current/VERSION'), '0.10.0-0123abcd\n');
-  assert.equal(installedVersion(program), '0.10.0');
-  assert.equal(installedVersion(), null);
+  assert.equal(installedVersion('0.9.0', program), '0.10.0');
+  assert.equal(installedVersion('0.8.0', program), null, 'such an agent runs in a container');
+  assert.equal(installedVersion('0.9.0'), null);
 });
 
 test('status reports an agent that is older than the installed program, once', () => {
