@@ -55,6 +55,8 @@ const noRecord: RunRecord = { generation: 0, initArgs: null, spec: {} };
 const variablesSchema = z.strictObject({
   initArgs: argumentsSchema.nullable().default(null),
   spec: fieldsSchema.default({}),
+  /** The `--vip` that has created the cluster. Empty if no host knows it any more. */
+  firstVips: z.string().default(''),
   /** The file that `kubernetes connect` will be given, if any. */
   kubeconfig: z.string().default(''),
   records: z
@@ -76,13 +78,13 @@ export async function reconcileCluster(
   context: Context,
   options: ClusterOptions,
 ): Promise<ExitCode> {
-  const { initArgs, spec, kubeconfig, records } = await readVariables(
+  const { initArgs, spec, firstVips, kubeconfig, records } = await readVariables(
     context,
     options.file,
     variablesSchema,
   );
   const [last = noRecord] = records.toSorted((a, b) => b.generation - a.generation);
-  const init = await parseInit(context, last.initArgs, initArgs);
+  const init = await parseInit(context, last.initArgs, initArgs, firstVips);
   const next = { ...last, initArgs: initArgs ?? last.initArgs, spec: { ...last.spec, ...spec } };
   const record = sameData(next, last) ? last : { ...next, generation: last.generation + 1 };
   const editWith = (obtained: readonly NewVip[]): SpecEdit => {
@@ -143,6 +145,7 @@ async function parseInit(
   context: Context,
   former: readonly string[] | null,
   args: readonly string[] | null,
+  firstVips: string,
 ): Promise<Init | null> {
   if (args === null) return null;
   const parse = async (words: readonly string[]): Promise<readonly [InitRequest, InitRequest]> => {
@@ -154,9 +157,10 @@ async function parseInit(
   const [now, served] = await parse(args);
   // With `--beside`, the VIPs and their frontends are up to `holdfast migrate`.
   if (now.isBeside) return null;
-  // Without a usable record, only the VIPs that the cluster lacks count as new.
-  const [before = { ...now, vips: [] }] =
-    former === null ? [] : await parse(former).catch(() => []);
+  // Without a usable record, any difference may come from a command. Only a VIP with which the
+  // cluster was not created counts as new then.
+  const vips = now.vips.filter((text) => firstVips === '' || firstVips.split(',').includes(text));
+  const [before = { ...now, vips }] = former === null ? [] : await parse(former).catch(() => []);
   return { before, now, served };
 }
 

@@ -9,7 +9,7 @@
 import { ipFamily } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { defaultSpec } from '../../cluster/spec/document.ts';
-import { withoutAnnouncement } from '../../cluster/spec/routing.ts';
+import { peerDefaults, withoutAnnouncement } from '../../cluster/spec/routing.ts';
 import type { FrontendSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
 import type { InitRequest } from '../../prepare/init.ts';
 import type { NewVip } from '../commands/vip.ts';
@@ -147,14 +147,33 @@ function withRouting(spec: Spec, before: InitSpec, now: InitSpec): Spec {
   if (sameData(before.routing, now.routing)) return spec;
   const { announcement = {}, peers: wanted = [] } = now.routing ?? {};
   const { announcement: formerAnnouncement = {}, peers: former = [] } = before.routing ?? {};
-  const named = sameData(announcement, formerAnnouncement) ? [] : vipsNamedBy(now, spec);
-  const vips = spec.vips.map((vip) =>
-    named.includes(vip) ? { ...withoutAnnouncement(vip), ...announcement } : vip,
-  );
-  const changed = wanted.filter((peer) => !former.some((it) => sameData(it, peer)));
-  const dropped = former.filter((peer) => wanted.every((it) => it.address !== peer.address));
-  const replaced = new Set([...changed, ...dropped].map(({ address }) => address));
-  const { bgp, ...rest } = spec;
-  const peers = [...(bgp?.peers ?? []).filter(({ address }) => !replaced.has(address)), ...changed];
+  const named = vipsNamedBy(now, spec);
+  const vips = spec.vips.map((vip) => {
+    const next = named.includes(vip)
+      ? withChangedFields(vip, formerAnnouncement, announcement)
+      : vip;
+    // The attributes of one method are invalid with another.
+    return next.announce === vip.announce ? next : { ...withoutAnnouncement(vip), ...announcement };
+  });
+  const { bgp: { peers: lives = [] } = {}, ...rest } = spec;
+  const kept = lives.flatMap((live) => {
+    const [old, next] = [former, wanted].map((list) =>
+      list.find(({ address }) => address === live.address),
+    );
+    if (next !== undefined) return withChangedFields(live, old ?? peerDefaults, next);
+    return old === undefined ? live : [];
+  });
+  const known = new Set([...former, ...lives].map(({ address }) => address));
+  const peers = [...kept, ...wanted.filter(({ address }) => !known.has(address))];
   return { ...rest, vips, ...(peers.length > 0 && { bgp: { peers } }) };
+}
+
+/** Gives `live` the fields in which `next` differs from `old`. It keeps what a command has set. */
+function withChangedFields<T extends object>(live: T, old: Partial<T>, next: Partial<T>): T {
+  const result: Partial<T> = { ...live };
+  for (const key of Object.keys({ ...old, ...next }) as (keyof T)[]) {
+    if (next[key] === undefined) delete result[key];
+    else if (!sameData(old[key], next[key])) result[key] = next[key];
+  }
+  return result as T;
 }

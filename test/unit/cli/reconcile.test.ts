@@ -20,6 +20,7 @@ class Cluster {
     frontends: [],
   });
   records: unknown[] = [['--vip', vip]];
+  firstVips = vip;
   agentDelayMs = 0;
 
   run(line: string, input = ''): Promise<Outcome> {
@@ -43,7 +44,8 @@ class Cluster {
 
   try(args: string, spec: object = {}, flags = ''): Promise<Outcome> {
     const initArgs = `--for none ${args}`.split(' ');
-    const input = JSON.stringify({ initArgs, spec, records: this.records });
+    const { records, firstVips } = this;
+    const input = JSON.stringify({ initArgs, spec, records, firstVips });
     return this.run(`reconcile cluster -f - -o json ${flags}`.trim(), input);
   }
 
@@ -140,6 +142,47 @@ test('changed BGP arguments are applied', async () => {
   await cluster.reconcile(bgp('10.0.0.1,10.0.0.2'));
   await cluster.interrupt(/10.0.0.1 would lose its routes/, bgp('10.0.0.2'));
   assert.equal(cluster.spec.bgp?.peers.length, 1);
+});
+
+test('a changed BGP argument keeps what commands have set', async () => {
+  const cluster = new Cluster();
+  const args = `--vip ${vip} --bgp-as 1 --bgp-peer-as 2 --bgp-peer 10.0.0.1,10.0.0.2`;
+  await cluster.reconcile(args, {}, '--yes');
+  const [peer] = cluster.spec.bgp?.peers ?? [];
+  assert.ok(peer !== undefined);
+  const secured = { ...peer, passwordFile: '/etc/bgp-password' };
+  const third = { ...secured, address: '10.0.0.3' };
+  const vips = cluster.spec.vips.map((it) => ({ ...it, communities: ['65000:1'] }));
+  // The operator has also removed the second peer.
+  cluster.spec = { ...cluster.spec, vips, bgp: { peers: [secured, third] } };
+
+  const more = `${args},10.0.0.3 --med 5`;
+  assert.equal(await cluster.reconcile(more), `+ vips[${vip}].med: 5`);
+  await cluster.interrupt(/BGP peer 10.0.0.1 would restart/, `${more} --bgp-hold-time 20s`);
+  const peers = [secured, third].map((it) => ({ ...it, holdTimeMs: 20_000 }));
+  assert.deepEqual(cluster.spec.bgp?.peers, peers);
+  await cluster.interrupt(/would depend on announce: arp/, `--vip ${vip}`);
+});
+
+test('another way to announce a VIP or a pool needs --yes', async () => {
+  const cluster = new Cluster();
+  const args = `--vip ${vip}`;
+  const withPool = (fields: object): object => ({
+    pools: [{ name: 'main', addresses: ['10.0.0.200'], ...fields }],
+  });
+  await cluster.reconcile(args, withPool({}));
+  await cluster.interrupt(/pool main could move/, args, withPool({ interface: 'eth1' }));
+  await cluster.interrupt(/main would depend on announce/, args, withPool({ announce: 'route' }));
+  const moved = { vips: [{ address: vip, interface: 'eth1' }] };
+  await cluster.interrupt(/VIP 10.0.0.100 could move to another interface/, args, moved);
+});
+
+test('without a record, a VIP that was removed by a command stays removed', async () => {
+  for (const firstVips of [vip, '']) {
+    const cluster = Object.assign(new Cluster(), { records: [], firstVips });
+    await cluster.byHand(`vip remove ${vip} --yes`);
+    assert.equal(await cluster.reconcile(`--vip ${vip}`), '');
+  }
 });
 
 test('the newest record counts, and without one nothing is removed', async () => {

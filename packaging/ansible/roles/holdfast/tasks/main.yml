@@ -8,9 +8,10 @@
 - name: Form the cluster
   ansible.builtin.import_tasks: form.yml
 
+# --check has started no agent, so there may be none to ask.
 - name: Match the variables
   ansible.builtin.import_tasks: reconcile.yml
-  when: holdfast_can_reconcile and (holdfast_is_member or not ansible_check_mode)
+  when: holdfast_can_reconcile and (holdfast_here.is_running or not ansible_check_mode)
 
 # holdfast_version can name such a version, and --check meets one before an upgrade.
 - name: Serve a version without `holdfast reconcile`
@@ -26,7 +27,9 @@
         that:
           - not (holdfast_spec or holdfast_agent or holdfast_connect | bool or holdfast_speakers | bool)
           - not holdfast_vips or last.initArgs | default(last, true) | map('string') | list == holdfast_arguments
-        fail_msg: "these variables need Holdfast 0.15.0 or later, but {{ holdfast_here.version }} is installed"
+        fail_msg: >-
+          applying these variables needs Holdfast 0.15.0 or later, but {{ holdfast_here.version }} is
+          installed; upgrade it, or use the role of that version
         quiet: true
       vars:
         last: "{{ holdfast_here.record or holdfast_arguments }}"

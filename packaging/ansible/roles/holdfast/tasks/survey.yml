@@ -16,6 +16,7 @@
     holdfast_nodes: "{{ members | map(attribute='item') | list }}"
     holdfast_voters: "{{ voters }}"
     holdfast_records: "{{ members | map(attribute='record') | select | list }}"
+    holdfast_first_vips: "{{ members | map(attribute='first_vips') | select | join(',') }}"
     holdfast_first: "{{ (voters | select('in', ansible_play_batch) | list + voters + groups[holdfast_group]) | first }}"
     holdfast_is_new: "{{ members | length == 0 }}"
     holdfast_here: "{{ here }}"

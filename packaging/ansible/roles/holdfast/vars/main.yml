@@ -6,6 +6,7 @@ holdfast_host_variables:
 holdfast_cluster_variables:
   spec: "{{ holdfast_spec }}"
   kubeconfig: "{{ holdfast_kubeconfig }}"
+  firstVips: "{{ holdfast_first_vips }}"
   records: "{{ holdfast_records }}"
 
 holdfast_kubeconfig_args: "{{ ['--kubeconfig', holdfast_kubeconfig] if holdfast_kubeconfig else [] }}"
