@@ -145,6 +145,7 @@ export interface BackendView {
   readonly cannotProbe?: boolean;
   /** Clients may reject the certificate of this API server. */
   readonly badCertificate?: boolean;
+  /** When the certificate of this API server expires. */
   readonly certExpires?: string;
   /** It fails its etcd check but is not down yet. New connections go to the other backends. */
   readonly bypassed?: boolean;

@@ -78,6 +78,7 @@ export const rules: readonly Rule[] = [
     may: [
       'base',
       'raft',
+      'type lb',
       'type routing/bgp',
       'proto/gen/state.ts',
       'zod',

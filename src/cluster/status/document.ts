@@ -4,6 +4,7 @@
  * UTC.
  */
 
+import type { BackendView } from '../../lb/ports.ts';
 import type { BgpSessionStatus } from '../../routing/bgp/ports.ts';
 import type { Finding } from '../findings/finding.ts';
 import type { ProxyHealth } from '../grants/forwarding.ts';
@@ -158,41 +159,23 @@ export interface FrontendStatus {
   readonly missingSysctl?: string;
   /** True while a backend is up, but this host has no data path to it yet. */
   readonly dataPathPending?: boolean;
-  readonly backends: readonly {
-    readonly name: string;
-    readonly address: string;
-    readonly port: number;
-    readonly weight: number;
-    readonly state: 'up' | 'degraded' | 'down' | 'draining' | null;
-    readonly since: string | null;
-    readonly reason: string;
-    /** The Kubernetes health checks that failed in the last probe; absent if none is named. */
-    readonly failingChecks?: readonly string[];
-    /** It responds to probes with 401 or 403, so its readiness is unknown. */
-    readonly unauthorized?: boolean;
-    /** This host cannot run the check, for example because one of its files is missing. */
-    readonly cannotProbe?: boolean;
-    /** Clients reject the certificate of this API server; `reason` says why. */
-    readonly badCertificate?: boolean;
-    /** When the certificate of this API server expires. */
-    readonly certExpires?: string;
-    /**
-     * This API server fails its etcd check. It does not count as down yet, but as a precaution new
-     * connections already go to the other backends.
-     */
-    readonly bypassed?: boolean;
-    /** A backup that gets no new connections now. */
-    readonly standby?: boolean;
-    /** Its established connections are being reset. */
-    readonly resetting?: boolean;
-    readonly connections: number | null;
-    readonly totalConnections: number | null;
-    /**
-     * The TCP handshakes that this host, as the holder, has relayed to the backend. Absent if the
-     * frontend cannot use `relay`.
-     */
-    readonly handshakes?: { readonly started: number; readonly completed: number };
-  }[];
+  readonly backends: readonly BackendStatus[];
+}
+
+type Unreported = 'sinceWallMs' | 'refuses';
+/** These are null in the document if this host does not know them. */
+type Measured = 'state' | 'connections' | 'totalConnections';
+
+interface BackendStatus extends Omit<BackendView, Unreported | Measured> {
+  readonly state: BackendView['state'] | null;
+  readonly since: string | null;
+  readonly connections: number | null;
+  readonly totalConnections: number | null;
+  /**
+   * The TCP handshakes that this host, as the holder, has relayed to the backend. Absent if the
+   * frontend cannot use `relay`.
+   */
+  readonly handshakes?: { readonly started: number; readonly completed: number };
 }
 
 export interface SpreadStatus {
