@@ -107,7 +107,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: "A member that cannot reach a holder's agent calls its VIP unserved",
     rules: ['verdict'],
-    reason: 'no client fails, and to that member the holder looks dead',
+    reason: 'to that member the holder looks dead; the README states this false alarm',
     applies: ({ client, alarmedMember }, situation) => {
       const member = situation.machines.find(({ name }) => name === alarmedMember);
       if (member === undefined) return false;
@@ -119,7 +119,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A holder that has failed the probe stays blamed while no other member can probe it',
     rules: ['verdict'],
-    reason: 'no client fails, and the last evidence is all that the leader has',
+    reason: 'the leader has only the last evidence; the README states this false alarm',
     applies: ({ client, alarmedMember, message }, situation) =>
       alarmedMember !== undefined &&
       message.includes('service-not-forwarded') &&
@@ -128,7 +128,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'An address conflict, or a node that was down, is still reported for a minute',
     rules: ['verdict'],
-    reason: 'no client fails, a device does not say that it has left, and a kubelet reports late',
+    reason: 'a device leaves in silence, and a kubelet reports late; the README states this delay',
     isBrief: true,
     applies: ({ client, message }, { world, steps }) =>
       client === undefined &&
