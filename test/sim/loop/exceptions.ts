@@ -75,14 +75,16 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
-    name: 'A retained address that no member can hold is not replaced while a member is silent',
+    name: 'A retained address that no member can hold is kept while its link may only be away',
     rules: ['served'],
     reason: 'MetalLB takes that address away at once, so the clients of the address fail too',
-    applies: ({ client }, { steps }) =>
-      client?.service != null &&
-      isRetained(client, steps) &&
-      client.candidates.length === 0 &&
-      [...steps.faults].some(({ machines }) => machines.length > 0),
+    applies: ({ client }, { steps, machines }) => {
+      if (client?.service == null || client.candidates.length > 0) return false;
+      const isAnySilent = [...steps.faults].some((fault) => fault.machines.length > 0);
+      // A `Local` Service's pods may all run on nodes that lack a link which other members have.
+      const isLinkInUse = machines.some(({ plan }) => isOn(subnetOf(client.address ?? ''), plan));
+      return isRetained(client, steps) && (isAnySilent || isLinkInUse);
+    },
   },
   {
     name: 'A Service without a ready endpoint does not change the verdict',
