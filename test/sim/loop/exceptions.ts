@@ -119,6 +119,20 @@ export const exceptions: readonly Exception[] = [
     },
   },
   {
+    name: "A new Service gets an address for which a stopped agent's kernel still answers",
+    rules: ['verdict'],
+    reason: 'no agent can confirm what that kernel serves; the README states this false alarm',
+    applies: ({ client, alarmedMember }, situation) => {
+      const service = situation.kubernetes.services.get(client?.name ?? '');
+      if (alarmedMember === undefined || service === undefined) return false;
+      const stopped = holdersOf(client, situation).filter(({ agent }) => agent === null);
+      return [...situation.steps.faults].some(
+        (it) =>
+          stopped.some((host) => it.machines.includes(host)) && !it.services.includes(service),
+      );
+    },
+  },
+  {
     name: 'A holder that has failed the probe stays blamed while no other member can probe it',
     rules: ['verdict'],
     reason: 'the leader has only the last evidence; the README states this false alarm',

@@ -9,6 +9,7 @@ import { newestLeader } from '../host.ts';
 import { VIP } from '../kernel.ts';
 import type { FaultKind } from '../options.ts';
 import { Workload } from '../workload.ts';
+import type { Service } from './kubernetes.ts';
 import type { Machine } from './machine.ts';
 import type { Desired, Fault, Operation } from './scenario.ts';
 import { type Site, vipSpecs } from './site.ts';
@@ -24,6 +25,8 @@ const stormFaults: readonly FaultKind[] = [
 ];
 
 export interface ActiveFault extends Fault {
+  /** The Services that existed when the fault began. */
+  readonly services: readonly Service[];
   readonly machines: readonly Machine[];
   readonly heal: () => void;
 }
@@ -105,7 +108,7 @@ export class Steps {
 
   /** Null if the fault is skipped, because its target has one already. */
   begin(fault: Fault): ActiveFault | null {
-    const { world, machines: all, network } = this.#site;
+    const { world, machines: all, network, kubernetes } = this.#site;
     const { kind, target } = fault;
     const add = (machines: readonly Machine[], undo: () => void): ActiveFault => {
       const heal = (): void => {
@@ -113,7 +116,7 @@ export class Steps {
         this.healedAt = world.now;
         undo();
       };
-      const active = { ...fault, machines, heal };
+      const active = { ...fault, machines, heal, services: [...kubernetes.services.values()] };
       this.faults.add(active);
       return active;
     };
