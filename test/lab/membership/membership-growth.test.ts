@@ -7,14 +7,17 @@ import { Writes } from './membership-writes.ts';
 
 const scenario = scenarios({ hosts: 5, members: 1 });
 
+/** A promoted member counts as a holder only once the leader has its next heartbeat ack. */
 async function voters(scene: Scene, count: number) {
+  const spare = Math.floor((count - 1) / 2);
   return until(
     async () => {
       const status = await scene.cluster.settled();
       const voting = status.members.filter(({ role }) => role === 'voter').length;
-      return voting === count && status.members.length === count ? status : undefined;
+      const isComplete = voting === count && status.members.length === count;
+      return isComplete && status.cluster.failuresLeft === spare ? status : undefined;
     },
-    { everyMs: 100, what: `${count} voters` },
+    { everyMs: 100, what: `${count} voters, of which ${spare} may fail` },
   );
 }
 
@@ -38,13 +41,12 @@ scenario('1 → 3 → 5: no disruption, and the VIP does not move', async (scene
   await using writes = Writes.start(cluster);
 
   for (const name of ['n2', 'n3']) await cluster.join(lab.host(name));
-  const three = await voters(scene, 3);
+  await voters(scene, 3);
   for (const name of ['n4', 'n5']) await cluster.join(lab.host(name));
   const five = await voters(scene, 5);
   const report = await traffic.stop();
   await writes.stop();
 
-  assert.deepEqual([three.cluster.failuresLeft, five.cluster.failuresLeft], [1, 2]);
   assert.equal(five.cluster.term, before.cluster.term, 'no election');
   const { tenures } = await observer.report(lab.vip);
   assert.deepEqual(
