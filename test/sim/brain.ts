@@ -117,6 +117,7 @@ export class NodeBrain implements Brain, Transport {
   readonly #node: ClusterNode;
   #peers: ReadonlySet<NodeId> = new Set();
   #state: ClusterState | null = null;
+  #transfers = 0;
 
   /** @param ports replace or add to those of the simulated kernel */
   constructor(around: Surroundings, options: Options, ports: Partial<ClusterMemberDeps> = {}) {
@@ -232,6 +233,10 @@ export class NodeBrain implements Brain, Transport {
     this.#node.reportSnapshot(to, ok);
   }
 
+  get isTransferring(): boolean {
+    return this.#transfers > 0;
+  }
+
   ask(request: Request): void {
     const { answered, note } = this.#around;
     this.#grant(request).then(
@@ -329,7 +334,8 @@ export class NodeBrain implements Brain, Transport {
           expectedRevision: null,
         });
       case 'transfer':
-        await this.#node.transfer(request.to);
+        this.#transfers++;
+        await this.#node.transfer(request.to).finally(() => this.#transfers--);
         return 0;
       default:
         return unreachable(request);

@@ -121,6 +121,10 @@ export class SimHost implements Witnessed, VipHost, DiskObserver, KernelObserver
     return this.#stopping;
   }
 
+  get isTransferring(): boolean {
+    return this.#brain?.isTransferring ?? false;
+  }
+
   get platters(): LogImage {
     return this.disk.platters;
   }

@@ -31,6 +31,8 @@ export interface Brain {
   awaitsPromotion(): boolean;
   /** How far it has applied the log. */
   readonly applied: Index;
+  /** Whether an operator's transfer has not been answered yet. */
+  readonly isTransferring: boolean;
   /** Whether its transport knows this peer's address. */
   knows(id: NodeId): boolean;
   /** Whether this peer was removed, as far as it knows: its certificate is refused. */

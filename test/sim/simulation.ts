@@ -304,10 +304,11 @@ class Run {
     if (lack !== null) this.#world.fail('stability', lack);
   }
 
-  /** A request still pending from the fault phase may be the leader's own removal. */
+  /** A request still pending from the fault phase may be a transfer, or the leader's removal. */
   #isUnderWay(): boolean {
     const leader = newestLeader(this.#hosts);
-    return leader !== undefined && leader.platters.lastIndex() > this.#raft.committedIndex;
+    if (leader === undefined) return false;
+    return leader.isTransferring || leader.platters.lastIndex() > this.#raft.committedIndex;
   }
 
   #servicesLack(): string | null {
