@@ -115,9 +115,13 @@ export class Host {
     this.#dataDir = `${this.#disk.path}/data`;
   }
 
-  /** Brings the interfaces up, as a boot does. */
-  async configure(): Promise<void> {
-    if (this.#forwards) await this.setForwarding(1);
+  /**
+   * Brings the interfaces up, as a boot does.
+   *
+   * @param options.forwards false for a node on which only Kubernetes turns IP forwarding on
+   */
+  async configure({ forwards = this.#forwards } = {}): Promise<void> {
+    if (forwards) await this.setForwarding(1);
     const lines = [
       'link set lo up',
       `addr add ${this.address}/24 dev eth0`,

@@ -290,9 +290,9 @@ export class Site {
     await replaceNetworkStack(this.lab, host, this.#networks.portNamespace(host));
   }
 
-  /** The kernel answers, but nothing runs until {@link startProcesses}. */
+  /** The kernel answers, but nothing runs or is forwarded until {@link startProcesses}. */
   async powerOn(host: Host): Promise<void> {
-    await host.configure();
+    await host.configure({ forwards: false });
     await this.#configure(host);
     for (const node of this.#nodes.filter((other) => other !== host)) {
       await routeToPod(host, node, numberOf(node));

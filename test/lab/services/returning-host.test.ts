@@ -110,14 +110,14 @@ async function untilMoved(): Promise<void> {
   }
 }
 
-/** Afterward, only the kernel runs. */
+/** Afterward, only the kernel runs. It does not forward, so it drops the packets for a VIP. */
 async function reset(t: TestContext, host: Host): Promise<void> {
   await shell(host, 'ip link set eth0 down');
   await host.killAll();
   await must(['ip', 'netns', 'del', podOf(host).namespace]);
   await replaceNetworkStack(lab, host);
   await lasting(OFF_MS);
-  await host.configure();
+  await host.configure({ forwards: false });
   t.after(async () => {
     await addPod(lab, host, 2);
     startServicePod(host, podOf(host).namespace, POD_PORT);
