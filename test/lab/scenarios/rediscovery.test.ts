@@ -100,6 +100,10 @@ test('a stopped agent finds in 0.12.0: its unready server keeps getting connecti
   );
 });
 
+// A restarted 0.13.0 does the damage only if it acts on its snapshot before the leader has told it
+// what is committed. A scenario ends at its first finding, so further restarts rarely cost time.
+const restarts = Array.from({ length: 5 }, () => ({ kind: 'restart-agent', host: 'n1' }) as const);
+
 for (const history of ['uncompacted', 'compacted'] as const) {
   test(`an edited spec (${history}) finds in 0.13.0: a restart hangs watches`, async () => {
     await using newer = laneOf('0.13.0');
@@ -107,8 +111,8 @@ for (const history of ['uncompacted', 'compacted'] as const) {
     const { findings, error, timeline } = await newer.play({
       ...scenario,
       network: 'plain',
-      configuration: { ...scenario.configuration, history },
-      steps: [{ kind: 'restart-agent', host: 'n1' }],
+      configuration: { ...scenario.configuration, history, awaitsRelay: true },
+      steps: restarts,
     });
     assert.equal(error, null);
     const isLost = ({ rule, client, server }: Violation): boolean =>

@@ -56,6 +56,11 @@ export interface Configuration {
    * With `compacted`, that snapshot comes from a compaction of the log, and otherwise from `init`.
    */
   readonly history?: 'uncompacted' | 'compacted';
+  /**
+   * Clients start only when the voters use `relay`. Otherwise the self-test may still be pending,
+   * and an exception then excuses a connection that a move breaks.
+   */
+  readonly awaitsRelay?: boolean;
   readonly services: readonly ServicePlan[];
   /** The Node of the clients on a node and in a pod. */
   readonly clientNode: string;

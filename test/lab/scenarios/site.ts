@@ -1,7 +1,7 @@
 /** The machines of a scenario on its network, and what runs on them. */
 
 import { defaultCompactionLimits } from '../../../src/cluster/node/compaction.ts';
-import { withAgentOf } from '../harness/agent-view.ts';
+import { carriedBy, withAgentOf } from '../harness/agent-view.ts';
 import { ApiServer, apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import type { Child } from '../harness/children.ts';
@@ -94,7 +94,7 @@ export class Site {
 
   /** Wires the network, starts Kubernetes' part and Holdfast, and connects the two. */
   async start(): Promise<void> {
-    const { hosts, services } = this.#scenario.configuration;
+    const { hosts, services, awaitsRelay } = this.#scenario.configuration;
     await this.#wireNetwork();
     for (const host of this.lab.hosts) await this.#configure(host);
     for (const host of this.#nodes) await this.#startNode(host);
@@ -112,6 +112,7 @@ export class Site {
     const flags = ['--no-discovery', '--yes', '--kubeconfig', api.kubeconfig];
     const connect = ['kubernetes', 'connect', ...flags];
     await this.lab.host('n1').must(connect);
+    if (awaitsRelay) for (const { name } of voters) await carriedBy(this.lab.host(name), 'relay');
   }
 
   namespaceOf(place: Place): string | null {
