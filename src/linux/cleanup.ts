@@ -11,7 +11,6 @@ import { loadProgramIds } from './bpf/program-ids.ts';
 import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
 import { removeGateways } from './gateway/gateway.ts';
 import { abortStranded } from './host/local-clients.ts';
-import { sweepOldForwarding, undoOldForwarding } from './host/old-forwarding.ts';
 import { sysctlsInUse } from './host/shared-sysctls.ts';
 import { restoreSettings } from './host/sysctls.ts';
 import { notedUnmanaged, recordedUnmanaged } from './host/unmanaged-vips.ts';
@@ -68,7 +67,6 @@ export function sweep(options: SweepOptions = {}): string[] {
     // of the fence, so it stays if the fences do.
     ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
     ...removeForwarding(),
-    ...sweepOldForwarding(),
     ...removeAvoidance(),
     ...removeVirtualServers(),
   ];
@@ -118,7 +116,6 @@ export function sweepAfterAgent(dataDir: string): Swept {
 export function sweepBeforeAgent(): void {
   removeAvoidance();
   removeForwarding([SELF_TEST_TABLE]);
-  undoOldForwarding();
   if (nftFault() === null) return;
   removeTables(['inet']);
   removeForwarding();

@@ -1,17 +1,12 @@
-/**
- * IP forwarding on the real kernel: which sysctl NAT lacks, and the removal of what version 0.14.0
- * has left. Needs root.
- */
+/** IP forwarding on the real kernel: which sysctl NAT lacks. Needs root. */
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { after, beforeEach, suite, test } from 'node:test';
+import { after, beforeEach, test } from 'node:test';
 import { atOnce } from '../../src/base/slices.ts';
-import { sweep, sweepBeforeAgent } from '../../src/linux/cleanup.ts';
 import { HostForwarding } from '../../src/linux/host/ip-forwarding.ts';
-import { changeSetting, rememberSettingsIn } from '../../src/linux/host/sysctls.ts';
-import { restoreWatchedTables } from '../../src/linux/nftables/watched-tables.ts';
+import { rememberSettingsIn } from '../../src/linux/host/sysctls.ts';
 import { addNamespace, cable, enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();
@@ -25,7 +20,6 @@ rememberSettingsIn(ledger);
 
 const set = (...settings: readonly string[]): string => run(`sysctl -qw ${settings.join(' ')}`);
 const get = (name: string): string => run(`sysctl -n ${name}`).trim();
-const settings = (): string => run('sysctl -a -r ^net[.]ipv[46].*([._]forward(ing)?|accept_ra)$');
 
 beforeEach(() => {
   rmSync(ledger, { force: true });
@@ -84,78 +78,4 @@ test('redirects are stopped only toward the backends, on a host that forwards', 
   assert.deepEqual(redirectsAfterwards(), ['1', '1', '1']);
   set('net.ipv4.ip_forward=1');
   assert.deepEqual(redirectsAfterwards(), ['0', '0', '1']);
-});
-
-suite('after a killed agent of 0.14.0', () => {
-  const links = ['default', 'lo', 'lan', 'back.7', 'other'];
-  const acceptRa = (link: string): string => get(`net/ipv6/conf/${link}/accept_ra`);
-
-  function leaveAsKilled(): void {
-    run('nft add table inet holdfast_transit');
-    for (const link of links.filter((each) => acceptRa(each) === '1')) {
-      changeSetting(`net/ipv6/conf/${link}/accept_ra`, '2');
-    }
-    const own = links.map((link) => `net/ipv6/conf/${link}/forwarding`);
-    const before = own.map((name) => `${name}=${get(name)}`);
-    set('net.ipv6.conf.all.forwarding=7443', ...before, 'net.ipv4.conf.lan.forwarding=7443');
-  }
-
-  test("the next agent leaves only the administrator's settings", (t) => {
-    set('net.ipv4.conf.other.forwarding=1', 'net.ipv6.conf.other.forwarding=1');
-    set('net.ipv6.conf.lan.accept_ra=2');
-    t.after(() => set('net.ipv6.conf.lan.accept_ra=1'));
-    const pristine = settings();
-    leaveAsKilled();
-    sweepBeforeAgent();
-    assert.equal(settings(), pristine);
-    assert.equal(run('nft list tables'), '');
-
-    set('net.ipv6.conf.other.accept_ra=2');
-    t.after(() => set('net.ipv6.conf.other.accept_ra=1'));
-    sweepBeforeAgent();
-    assert.equal(acceptRa('other'), '2', 'a later change is not taken for the old one');
-  });
-
-  test('cleanup turns its forwarding off', () => {
-    leaveAsKilled();
-    assert.deepEqual(sweep(), ['nft table inet holdfast_transit']);
-    assert.doesNotMatch(settings(), /7443/);
-    sweepBeforeAgent();
-  });
-
-  test("a CNI's forwarding stays, and so does accept_ra=2 where the host needs it", (t) => {
-    leaveAsKilled();
-    set('net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1');
-    run('ip route add default via fd78::2 proto ra');
-    run('ip addr add fd81::1/64 dev other nodad valid_lft 600 preferred_lft 600');
-    run('ip link add pod type veth peer name pod-peer');
-    t.after(() => run('ip link del pod'));
-    assert.equal(acceptRa('pod'), '2');
-
-    sweepBeforeAgent();
-
-    const values = Object.fromEntries([...links, 'pod'].map((link) => [link, acceptRa(link)]));
-    assert.deepEqual(values, {
-      default: '1',
-      lo: '1',
-      lan: '2',
-      'back.7': '1',
-      other: '2',
-      pod: '1',
-    });
-    for (const name of [
-      'ipv4.ip_forward',
-      'ipv4.conf.lan.forwarding',
-      'ipv6.conf.all.forwarding',
-    ]) {
-      assert.equal(get(`net.${name}`), '1');
-    }
-  });
-
-  test('its table is removed again after a saved ruleset was loaded', async () => {
-    sweepBeforeAgent();
-    run('nft add table inet holdfast_transit');
-    await restoreWatchedTables();
-    assert.equal(run('nft list tables'), '');
-  });
 });

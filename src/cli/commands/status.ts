@@ -16,12 +16,8 @@ import {
   withAgent,
   withOutput,
 } from '../../cli-common/context.ts';
-import { findingsOf } from '../../cluster/findings/finding.ts';
-import { judge } from '../../cluster/findings/verdict.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
-import { outdatedAgent } from '../../cluster/status/versions.ts';
-import { installedVersion } from '../../config/installed.ts';
 import { headline, statusText, warningsText } from '../status-text.ts';
 
 export interface StatusOptions extends OutputOptions {
@@ -107,9 +103,7 @@ async function readOnce(context: Context, options: StatusOptions): Promise<Answe
   const linearizable = options.linearizable === true;
   try {
     const ask = (agent: Operations) => agent.status({ linearizable });
-    const answer = await withAgent(context, options, ask);
-    const document = withOutdatedAgent(answer, installedVersion(answer.self.version));
-    return { document, agentRuns: true };
+    return { document: await withAgent(context, options, ask), agentRuns: true };
   } catch (error) {
     const isBare = error instanceof OperatingError && error.facts.isBare === true;
     const isStopping = errorCode(error) === 'node-stopped';
@@ -123,17 +117,6 @@ async function readOnce(context: Context, options: StatusOptions): Promise<Answe
     const document = await readStatusOffline(pathsOf(options), context.clock, agentRuns, isPod);
     return { document, agentRuns };
   }
-}
-
-/** An agent of 0.14.0 does not report that it is outdated, so the newer command adds that. */
-export function withOutdatedAgent(
-  document: StatusDocument,
-  installed: string | null,
-): StatusDocument {
-  const { self, findings = [] } = document;
-  const added = findingsOf(outdatedAgent(self.version, installed), self);
-  if (added.length === 0) return document;
-  return { ...document, ...judge([...findings, ...added], self.name), verdict: document.verdict };
 }
 
 function show(context: Context, options: StatusOptions, document: StatusDocument): ExitCode {

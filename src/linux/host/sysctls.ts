@@ -82,15 +82,6 @@ export function readSetting(name: string): string {
 export function changeSetting(name: string, value: string): void {
   // Record first, so that a crash cannot leave an unrecorded change.
   remember(name, value, readSetting(name));
-  writeSetting(name, value);
-}
-
-/**
- * Sets the sysctl `name` without a record.
- *
- * @throws OperatingError `sysctl-refused`
- */
-export function writeSetting(name: string, value: string): void {
   try {
     writeFileSync(writablePath(name), value);
   } catch (cause) {
@@ -156,22 +147,6 @@ export function restoreSettings(
   }
   rmSync(path, { force: true });
   return { restored, failed, ...(inUse.length > 0 && { inUse }) };
-}
-
-/** The names of the sysctls in this process's ledger. */
-export function recordedSettings(): readonly string[] {
-  return file === null ? [] : Object.keys(readLedger(file)?.settings ?? {});
-}
-
-/** Undoes one change to these sysctls now, as {@link restoreSettings} would, and forgets them. */
-export function revertSettings(names: readonly string[], { set, was }: Changed): void {
-  if (file === null) return;
-  const settings = { ...readLedger(file)?.settings };
-  for (const name of names) {
-    if (settingOf(name) === set && !isWanted(name, set)) writeSetting(name, was);
-    delete settings[name];
-  }
-  write(file, settings);
 }
 
 /** Records in the ledger that the sysctl `name` changes from `now` to `set`. */

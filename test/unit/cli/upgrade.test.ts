@@ -5,11 +5,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { withOutdatedAgent } from '../../../src/cli/commands/status.ts';
 import type { Member } from '../../../src/cluster/state/state.ts';
-import { UPGRADE_WITHIN_MS, watchVoterVersions } from '../../../src/cluster/status/versions.ts';
+import {
+  outdatedAgent,
+  UPGRADE_WITHIN_MS,
+  watchVoterVersions,
+} from '../../../src/cluster/status/versions.ts';
 import { installedVersion } from '../../../src/config/installed.ts';
-import { healthy } from './documents.ts';
 
 test('a program finds the version that was installed after it', () => {
   using prefix = mkdtempDisposableSync(join(tmpdir(), 'holdfast-installed-'));
@@ -24,14 +26,12 @@ test('a program finds the version that was installed after it', () => {
   assert.equal(installedVersion('0.9.0'), null);
 });
 
-test('status reports an agent that is older than the installed program, once', () => {
+test('an agent reports that it is older than the installed program', () => {
   for (const installed of [null, '0.1.0', '0.0.9'])
-    assert.equal(withOutdatedAgent(healthy, installed), healthy);
-  const reported = withOutdatedAgent(healthy, '0.10.0');
-  assert.deepEqual(reported.warnings, [
-    'the agent still runs 0.1.0, although 0.10.0 is installed; run `holdfast restart` on n1',
+    assert.deepEqual(outdatedAgent('0.1.0', installed), []);
+  assert.deepEqual(outdatedAgent('0.9.0', '0.10.0'), [
+    { code: 'agent-outdated', message: 'the agent still runs 0.9.0, although 0.10.0 is installed' },
   ]);
-  assert.deepEqual(withOutdatedAgent(reported, '0.10.0'), reported);
 });
 
 test('voters are reported once their versions have differed for long', () => {
