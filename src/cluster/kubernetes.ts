@@ -33,8 +33,8 @@ export interface ReleasePoolRequest {
 export interface ReleasedPool {
   /** The Services that had addresses of the pool, as `namespace/name`. */
   readonly services: readonly string[];
-  /** The addresses whose reservation has ended. Absent in the reply of 0.13.0. */
-  readonly reservations?: readonly string[];
+  /** The addresses whose reservation has ended. */
+  readonly reservations: readonly string[];
 }
 
 export interface ServiceProblem {
@@ -95,7 +95,7 @@ export interface ControllerReport {
    * VIP drops. Absent if there are none.
    */
   readonly closedPorts?: readonly { readonly service: string; readonly ports: string }[];
-  /** Absent in a cluster without Cilium, or if the leader runs 0.13.0 or earlier. */
+  /** Absent in a cluster without Cilium. */
   readonly cilium?: CiliumReport;
 }
 

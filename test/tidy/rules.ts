@@ -162,7 +162,6 @@ export const rules: readonly Rule[] = [
     may: [
       'base',
       'type cluster',
-      'cluster/features.ts',
       'cluster/spec/label-selector.ts',
       'cluster/spec/pool-selection.ts',
       'cluster/spec/pools.ts',
@@ -196,7 +195,6 @@ export const rules: readonly Rule[] = [
     path: 'services/resources',
     may: [
       'base',
-      'cluster/features.ts',
       'cluster/spec',
       'cluster/state/pool-usage.ts',
       'type cluster',

@@ -168,7 +168,7 @@ export const registerPool: Register = (program, context) => {
     .action(async (name: string, options: EditOptions) => {
       const request = { name, yes: options.yes === true };
       const result = await withAgent(context, options, (agent) => agent.releasePool(request));
-      const { services, reservations = [] } = result;
+      const { services, reservations } = result;
       const lines = [
         services.length > 0 && `released the addresses of ${count(services.length, 'Service')}\n`,
         reservations.length > 0 && `ended the reservation of ${abridged(reservations)}\n`,

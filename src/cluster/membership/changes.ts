@@ -4,14 +4,12 @@
  */
 
 import { OperatingError } from '../../base/errors.ts';
-import { abridged } from '../../base/words.ts';
 import { PRIORITY_LIMIT } from '../../raft/roles/election-timer.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Host } from '../grants/host.ts';
 import { keptVips } from '../grants/kept-vips.ts';
 import type { ClusterNode } from '../node/node.ts';
 import type {
-  KeptVip,
   MemberRemoveRequest,
   MemberSetRequest,
   MemberSetResult,
@@ -20,14 +18,8 @@ import type {
 import { notLeader, wouldLoseQuorum } from '../refusals.ts';
 import { badRequest } from '../requests.ts';
 import { isLastVoter, lastVoter } from '../state/apply.ts';
-import { commandFormat } from '../state/command-format.ts';
 import { isSpeaker, votes, withoutSpeakers } from '../state/roles.ts';
-import {
-  type ClusterState,
-  clusterFormatVersion,
-  type Member,
-  memberByName,
-} from '../state/state.ts';
+import { type ClusterState, type Member, memberByName } from '../state/state.ts';
 import { addressProblem, refuseVipAsAddress } from './admission.ts';
 import { refuseForeignHost } from './member-hosts.ts';
 import { bestSuccessor, isCaughtUp, MAX_VOTERS } from './promotion.ts';
@@ -121,10 +113,7 @@ export async function setMember(
   const forced = { ...plain, isDrainForced: true } as const;
   const wasForced = member.draining && member.isDrainForced === true;
   const kept = draining === true && !wasForced ? keptVips(state, hosts, member.id) : [];
-  // Older members cannot record the force, which matters only if a VIP would stay.
-  const isForced =
-    force && draining === true && commandFormat(forced) <= clusterFormatVersion(state);
-  if (force && !isForced && kept.length > 0) throw cannotForce(kept);
+  const isForced = force && draining === true;
   if (draining === true && !member.draining && member.id === node.view().selfId) {
     const successor = bestSuccessor(node.raftStatus(), state);
     const holdsVip = state.spec.vips.length > 0;
@@ -189,15 +178,6 @@ function lastHolder(name: string): OperatingError {
     code: 'nobody-else',
     message: `without ${name} no member could hold the VIP: the others are witnesses or drained`,
     hint: 'undrain or join another host first, or use --force to leave the VIP without a holder',
-  });
-}
-
-function cannotForce(kept: readonly KeptVip[]): OperatingError {
-  const addresses = abridged(kept.map(({ address }) => address));
-  return new OperatingError({
-    code: 'version-too-low',
-    message: `--force cannot take ${addresses} down during an upgrade; nothing was changed`,
-    hint: 'drain without --force, or upgrade all members first; see `holdfast member list`',
   });
 }
 

@@ -46,15 +46,7 @@ function poolRules(format: number): readonly Rule[] {
 export const unreleased: readonly Rule[] = [...poolRules(14)];
 
 /** The rules of the released formats after {@link OLDEST_WRITTEN_FORMAT}. They never change. */
-const released: readonly Rule[] = [
-  rule(13, 'set-member', ({ isDrainForced }) => isDrainForced),
-  rule(13, 'set-allocations', ({ put }) =>
-    put.some(
-      (it) => (it.arrivalOrder ?? it.retainedFor ?? it.admissionHash ?? it.isLeased) !== undefined,
-    ),
-  ),
-  rule(13, 'set-allocations', ({ former }) => former?.put.some((it) => it.reservedUntilWallMs)),
-];
+const released: readonly Rule[] = [];
 
 const rules: readonly Rule[] = [...unreleased, ...released];
 

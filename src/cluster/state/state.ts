@@ -21,7 +21,7 @@ export const FORMAT_VERSION = 13;
  * member that supports only an older format would drop the fields that it does not know, and its
  * state would silently diverge. The label makes it exit instead.
  */
-export const OLDEST_WRITTEN_FORMAT = 12;
+export const OLDEST_WRITTEN_FORMAT = 13;
 
 /** The most members apart from speakers. This is enough for any one control plane. */
 export const MAX_MEMBERS = 16;

@@ -43,11 +43,6 @@ export interface AllocatorInput {
    */
   readonly contestedPools?: ReadonlyMap<string, Contest>;
   readonly memory?: AddressMemory;
-  /**
-   * Whether allocations may have `arrivalOrder` and the other fields that need version 13 of the
-   * replicated state's format.
-   */
-  readonly recordsOwnership?: boolean | undefined;
   readonly lan?: LanView | undefined;
   readonly namespaces?: NamespaceLabels | undefined;
   /** By name, for the pools with node selectors: the members that match. */

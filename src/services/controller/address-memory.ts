@@ -32,18 +32,15 @@ type Allocations = ReadonlyMap<string, Allocation>;
  * Returns a record of the former address for each Service that Holdfast no longer serves, but whose
  * address is still allocated. Only a deleted Service's address is reserved. If the Service still
  * exists, its author has given the address up, for example by changing the Service's type.
- *
- * @param reserves whether to reserve any address
  */
 export function departures(
   allocations: Allocations,
   services: readonly Service[],
   atWallMs: number,
-  reserves: boolean,
 ): FormerAddress[] {
   const byUid = new Map(services.map((it) => [it.uid, it]));
   const reservationFor = (uid: string): Partial<FormerAddress> =>
-    reserves && !byUid.has(uid) ? { reservedUntilWallMs: atWallMs + RESERVATION_MS } : {};
+    byUid.has(uid) ? {} : { reservedUntilWallMs: atWallMs + RESERVATION_MS };
   return [...allocations.values()].flatMap(({ address, services: users }) =>
     users
       .filter((use) => !byUid.get(use.uid)?.isManaged && !isExternalUse(use))

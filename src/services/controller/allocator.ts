@@ -145,8 +145,7 @@ class Allocator {
       })
       .sort((a, b) => a.place - b.place);
     if (users.length === 0) return;
-    // Until the order of arrival is recorded, no Service is known to be the first.
-    const first = users.splice(0, this.#input.recordsOwnership ? 1 : 0);
+    const first = users.splice(0, 1);
     users.sort((a, b) => Number(a.isEdited) - Number(b.isEdited));
     const claims = [...first, ...users].map(({ claim }) => claim);
     const live = this.#ledger.livePoolOf(address);
@@ -198,7 +197,7 @@ class Allocator {
   #retain(allocation: Allocation, live: PoolSpec | undefined, claims: Claim[]): Service[] {
     const { address } = allocation;
     const pool = this.#pools.get(allocation.pool);
-    if (pool === undefined || !(pool.deleted || this.#input.recordsOwnership)) return [];
+    if (pool === undefined) return [];
     const isOffered = (service: Service): boolean =>
       this.#ledger.mayUse(service, live) && (live === pool || service.pool !== pool.name);
     const others = claims.map(({ service }) => service).filter((it) => !isOffered(it));
@@ -339,7 +338,7 @@ class Allocator {
       ...(selectedMembers && { selectedMembers }),
       ...chosenInterface(users, this.#pools.get(pool)),
       ...sharedSelector(users),
-      ...(this.#input.recordsOwnership && this.#ownership(address, users, this.#pools.get(pool))),
+      ...this.#ownership(address, users, this.#pools.get(pool)),
     };
   }
 

@@ -18,7 +18,7 @@ const MAX_DESTINATIONS = 2_048;
 const onControlPlaneVip = 'it needs an address from a pool, not a control-plane VIP';
 
 export interface EgressInput {
-  readonly config: Pick<ControllerConfig, 'members' | 'pools' | 'vips' | 'format' | 'egressFaults'>;
+  readonly config: Pick<ControllerConfig, 'members' | 'pools' | 'vips' | 'egressFaults'>;
   readonly outcomes: readonly Outcome[];
   readonly nodes: readonly KubeNode[];
   readonly topology: Topology;

@@ -1,6 +1,5 @@
 /** Compares Kubernetes with the replicated state and lists the changes to commit. Pure. */
 
-import { supports } from '../../cluster/features.ts';
 import { poolContains } from '../../cluster/spec/pools.ts';
 import type {
   ControllerFinding,
@@ -152,9 +151,8 @@ function situationOf(
     ...[...config.members, ...discovery.apiServers].map(({ address }) => address),
     ...nodes.flatMap(({ addresses }) => addresses),
   ]);
-  const reserves = supports(config.format, 'address-ownership');
   const memory = new AddressMemory(
-    [...former, ...departures(allocations, marked, wallNowMs, reserves)],
+    [...former, ...departures(allocations, marked, wallNowMs)],
     wallNowMs,
   );
   const others = withOtherBalancers(marked, {
@@ -204,7 +202,6 @@ function planAddresses(situation: Situation): VipPlan {
       reserved,
       memory,
       unusable: strandedAddresses(config, allocations),
-      recordsOwnership: supports(config.format, 'address-ownership'),
       membersWithEndpoint: ({ key }, address) => topology.membersWithEndpoint(key, address),
       isHealthChecked: ({ key }, address) => topology.hasReadyEndpoint(key, address),
     },

@@ -5,7 +5,6 @@
  */
 
 import { sameData } from '../../base/same-data.ts';
-import { releaseOf } from '../../cluster/features.ts';
 import {
   peerConflict,
   poolConflict,
@@ -59,8 +58,6 @@ export function planResources({
   secretProblem,
   ...objects
 }: PlanInput): Plan {
-  const tooNew = (needed: number): Refusal | null =>
-    needed > format ? needsVersion(releaseOf(needed)) : null;
   const peers = admit<BgpPeerSpec>(objects.peers, current.peers, {
     parse: parsePeer,
     refusal: (peer, others) => {
@@ -76,7 +73,7 @@ export function planResources({
     refusal: (pool, others) => {
       const conflict = poolConflict(pool, { ...taken, pools: [...taken.pools, ...others] });
       if (conflict !== null) return { reason: 'Conflict', message: `the pool ${conflict}` };
-      return tooNew(poolFormat(pool));
+      return poolFormat(pool) > format ? tooNew : null;
     },
   });
   const names = new Set([...taken.pools, ...pools.admitted].map(({ name }) => name));
@@ -91,10 +88,10 @@ export function planResources({
   };
 }
 
-function needsVersion(version: string): Refusal {
-  const message = `it uses a setting of ${version}; upgrade all members first`;
-  return { reason: 'Invalid', message };
-}
+const tooNew: Refusal = {
+  reason: 'Invalid',
+  message: 'it uses a setting of a newer version; upgrade all members first',
+};
 
 /** The Secrets that these BGPPeers name, and those that the peers now in effect name. */
 export function secretsOf(

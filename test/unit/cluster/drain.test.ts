@@ -6,7 +6,7 @@ import type { MemberSetResult } from '../../../src/cluster/operations.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
 import type { Command } from '../../../src/cluster/state/command.ts';
 import { type Member, memberById } from '../../../src/cluster/state/state.ts';
-import { grown, type Lab, refusal } from './control-fixture.ts';
+import { grown, type Lab } from './control-fixture.ts';
 
 const keptVips = [{ address: '10.1.0.1', services: ['default/only'] }];
 
@@ -53,25 +53,4 @@ test('a drain names the VIPs that stay, and force lasts until the member is undr
   await drain(lab, 'n2', false, false);
   await drain(lab, 'n2');
   assert.equal(stored(lab, 'n2').isDrainForced, undefined);
-});
-
-test('with a member of format 12, only a drain that must take a VIP down is refused', async () => {
-  const lab = await begin();
-  const { id, address, version, certExpires, macs } = stored(lab, 'n3');
-  await propose(lab, {
-    type: 'update-member',
-    id,
-    address,
-    version,
-    certExpires,
-    macs,
-    formatVersion: 12,
-  });
-
-  await assert.rejects(drain(lab, 'n2', true), refusal('version-too-low'));
-  await assert.rejects(drain(lab, 'n2', true), /--force cannot take 10\.1\.0\.1 down/);
-  assert.equal(stored(lab, 'n2').draining, false);
-  assert.deepEqual(await drain(lab, 'n3', true), { name: 'n3', changed: true });
-  await drain(lab, 'n3', false, false);
-  assert.deepEqual(await drain(lab, 'n2'), { name: 'n2', changed: true, keptVips });
 });

@@ -96,7 +96,7 @@ test("a speaker cannot lower the cluster's format version", async () => {
   for (const version of [0, 6, FORMAT_VERSION - 1]) {
     await assert.rejects(report({ formatVersion: version }), refusal('version-too-old'));
   }
-  const ofVoter = { nodeId: 'n2', address: 'n2:7443', formatVersion: 11 };
+  const ofVoter = { nodeId: 'n2', address: 'n2:7443', formatVersion: 12 };
   await assert.rejects(report(ofVoter), refusal('version-too-old'));
   await report({ version: '2.0.0', formatVersion: FORMAT_VERSION + 1 });
   await report({ version: '1.0.0', formatVersion: FORMAT_VERSION });

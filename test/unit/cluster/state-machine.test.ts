@@ -330,10 +330,10 @@ test('operator settings of a member persist until they are changed', () => {
   assert.equal(refusal(drained, { ...setting, id: 'n9' }), 'member-unknown');
 });
 
-test('all that is written has at least format 12, even beside members of format 1', () => {
-  assert.equal(commandFormat(joiner), 12);
+test('all that is written has at least format 13, even beside members of format 1', () => {
+  assert.equal(commandFormat(joiner), 13);
   const older = { ...withTwo, members: withTwo.members.map((m) => ({ ...m, formatVersion: 1 })) };
-  assert.equal(ClusterStateRecord.decode(encodeState(older)).formatVersion, 12);
+  assert.equal(ClusterStateRecord.decode(encodeState(older)).formatVersion, 13);
 });
 
 test('apply() never takes the id of a removed member again', () => {
@@ -361,13 +361,13 @@ test('tokens are deleted a week after their expiry', () => {
   );
 });
 
-test('the cluster acts at the version of its oldest member', () => {
+test('the cluster acts at a format that this version writes, whatever its members report', () => {
   const formatWith = (...formats: number[]): number => {
     const members = withTwo.members.map((it, at) => ({ ...it, formatVersion: formats[at] ?? 0 }));
     return clusterFormatVersion({ ...withTwo, members });
   };
 
-  assert.deepEqual([formatWith(13, 13), formatWith(13, 12), formatWith(5, 13)], [13, 12, 12]);
+  assert.deepEqual([formatWith(13, 13), formatWith(14, 14), formatWith(5, 13)], [13, 13, 13]);
 });
 
 test('one learner is promoted simply, two through joint consensus', () => {

@@ -177,7 +177,10 @@ export const samples: {
     args: [{ dryRun: true }],
     result: { isBusy: false, moves: [{ address: '10.0.0.200', from: 'n1', to: 'n2' }] },
   },
-  releasePool: { args: [{ name: 'default', yes: true }], result: { services: ['default/web'] } },
+  releasePool: {
+    args: [{ name: 'default', yes: true }],
+    result: { services: ['default/web'], reservations: [] },
+  },
   disconnectKubernetes: { args: [], result: undefined },
   kubernetesStatus: { args: [], result: { connected: false } },
   fetchBgpPassword: { args: [{ nodeId: 'b', version: 'v' }], result: { password: 'p' } },

@@ -266,22 +266,6 @@ test("a confirmed edit of the spec takes an address away, but a namespace's labe
   assert.equal(after([], 'gold'), '11');
 });
 
-test('while a member runs 0.13.0, none of the new fields is written', () => {
-  const world = new World();
-  world.format = 12;
-  world.settle([sharer, owner(keyed('k'))]);
-  assert.equal(world.settle([sharer], { high }), '1PoolDeleted');
-  assert.deepEqual(world.release('low'), ['a/guest']);
-});
-
-test('while a member runs 0.13.0, an older Service cannot join and then take the address', () => {
-  const [world, first] = [new World(), owner(keyed('k'))];
-  world.format = 12;
-  world.settle([first]);
-  assert.equal(world.settle([sharer, first]), '1 1');
-  assert.equal(world.settle([guest(keyed('k')), first]), 'AddressConflict 1');
-});
-
 test('a pool that is missing from a restored snapshot gives its addresses back', () => {
   for (const pools of [{}, { high }] as Pools[]) {
     const world = new World();

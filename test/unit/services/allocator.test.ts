@@ -49,7 +49,6 @@ function plan(services: readonly Service[], before?: Plan, pools = [main]): Plan
     allocations,
     pools,
     reserved: new Set([vip]),
-    recordsOwnership: true,
     membersWithEndpoint: () => ['n1'],
   });
 }

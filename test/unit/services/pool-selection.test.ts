@@ -154,9 +154,8 @@ test('a Service needs a listed or selected namespace, and matching labels', () =
   const spec = specWith({ namespaces: ['x'], namespaceSelectors: gold, serviceSelectors: gold });
   const first = plan(spec, [match], shop({ tier: 'gold' }));
   assert.equal(results(first), '10.0.0.1');
-  const { allocations } = first;
-  assert.equal(results(plan(spec, [match], { allocations, ...shop({}) })), 'NoPool');
-  assert.equal(results(plan(spec, [other], { allocations, ...shop({ tier: 'gold' }) })), 'NoPool');
+  assert.equal(results(plan(spec, [match], shop({}))), 'NoPool');
+  assert.equal(results(plan(spec, [other], shop({ tier: 'gold' }))), 'NoPool');
   const listed = specWith({ namespaces: ['shop'], namespaceSelectors: gold });
   assert.equal(results(plan(listed, [other], shop({}))), '10.0.0.1');
   const requesting = service('a', {}, { loadBalancerIP: '10.0.0.1' });
