@@ -54,7 +54,7 @@ test(`a running cluster of ${tooOldRelease.version} is refused, and keeps its fi
   await first.sh('holdfast token create --description "for the fourth host" --ttl 48h');
   await first.sh(`holdfast frontend add registry --port 5000 --member-port ${apiServerPort}`);
   const refusal = await first.sh(`! dpkg -i ${packages}/holdfast_*.deb 2>&1`);
-  assert.match(refusal, /nothing was upgraded.*to 0\.13\.0 first/s);
+  assert.match(refusal, /nothing was upgraded.*to 0\.15\.0 first/s);
   assert.ok((await first.sh('holdfast version')).includes(tooOldRelease.version));
   await holderAmong(hosts, 3);
 });

@@ -21,14 +21,14 @@
     {{- fail (printf "no Node has the label %s, so no voter would start. Run `kubectl label node NODE... %s` for one or three Nodes, then repeat this command with --set voters.nodeLabel=%s" $label $assignment $wanted) }}
   {{- end }}
 {{- end }}
-{{- /* A member older than 0.11.0 exits at the first log entry that this version writes as the leader. */}}
+{{- /* Only 0.15.0 undoes what earlier versions have changed on a node, and can run beside members older than 0.14.0. */}}
 {{- if and .Release.IsUpgrade (dig "enabled" true $values) (not (dig "wipe" false $values)) }}
   {{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
     {{- $isMember := has (dig "metadata" "labels" "app.kubernetes.io/component" "" $pod) (list "voter" "speaker") }}
     {{- $isOurs := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $pod) "holdfast" }}
-    {{- $old := regexFind `:v?0\.([0-9]|10)\.[0-9]+[^/]*$` (first $pod.spec.containers).image }}
+    {{- $old := regexFind `:v?0\.([0-9]|1[0-4])\.[0-9]+[^/]*$` (first $pod.spec.containers).image }}
     {{- if and $isMember $isOurs $old (not $pod.metadata.deletionTimestamp) }}
-      {{- fail (printf "nothing was upgraded, because the pod %s runs %s, which is older than 0.11.0. Upgrade to the chart and the image of 0.13.0 first, wait until every pod has been replaced, and then repeat this command" $pod.metadata.name (trimPrefix ":" $old)) }}
+      {{- fail (printf "nothing was upgraded, because the pod %s runs %s, which is older than 0.15.0. Upgrade to the chart and the image of 0.15.0 first, wait until every pod has been replaced, and then repeat this command" $pod.metadata.name (trimPrefix ":" $old)) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -17,7 +17,7 @@ import { handsOver, moveTo } from '../harness/hand-over.ts';
 import { type Host, launcher } from '../harness/host.ts';
 import { type Lab, logTails } from '../harness/lab.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
-import { buildRelease, latestRelease, tooOldRelease } from '../harness/released-build.ts';
+import { buildRelease, latestRelease, olderFormatRelease } from '../harness/released-build.ts';
 import { Scene } from '../harness/scene.ts';
 import { formSeeded, scan } from '../harness/seeded-services.ts';
 import { untilHealthy, untilServedBy } from '../harness/service.ts';
@@ -198,15 +198,15 @@ test(`an unfinished upgrade goes back to ${latestRelease.version}`, async () => 
   });
 });
 
-test(`members of ${tooOldRelease.version} stop under a new leader, and lose no data`, async () => {
-  await withScene({ program: await buildRelease(tooOldRelease) }, async (scene) => {
+test(`members of ${olderFormatRelease.version} stop under a new leader, and lose no data`, async () => {
+  await withScene({ program: await buildRelease(olderFormatRelease) }, async (scene) => {
     const { cluster } = scene;
     const holder = await scene.holder();
     const upgraded = cluster.hosts.find((host) => host !== holder) as Host;
     const old = cluster.hosts.filter((host) => host !== upgraded);
     const refusal = await askPackage(upgraded);
     assert.equal(refusal.code, 1);
-    assert.match(refusal.stderr, /runs 0\.10\.0.*to 0\.13\.0 first/s);
+    assert.match(refusal.stderr, /runs 0\.13\.0.*to 0\.15\.0 first/s);
 
     // An operator replaces the program by hand.
     await upgrade(scene, upgraded);
@@ -214,7 +214,7 @@ test(`members of ${tooOldRelease.version} stop under a new leader, and lose no d
     await upgraded.must(['token', 'create', '--description', 'by the new leader']);
     for (const host of old) {
       await until(() => !host.agentRuns, { what: `${host.name} to exit` });
-      assert.match(host.agentLog, /has format version 12, but this version supports 11/);
+      assert.match(host.agentLog, /has format version 13, but this version supports 12/);
     }
 
     assert.equal((await askPackage(holder)).code, 0, 'a stopped agent can be upgraded');

@@ -209,15 +209,17 @@ test('starting over with Helm 4 and a newer chart works, although Helm 3 owns th
   assert.notDeepEqual(await schemas(), older);
 });
 
-test('an upgrade of pods older than 0.11.0 is refused, and names the step between', async () => {
+test('an upgrade of pods older than 0.15.0 is refused, and names the step between', async () => {
   await installWith('helm3', checkouts.older);
   const upgrade =
     'helm upgrade holdfast charts/holdfast -n holdfast-system --reset-then-reuse-values';
   const installed = await daemonSet('voter');
-  assert.match(await shell(`! ${upgrade} 2>&1`, 'helm3'), /runs 0\.7\.0.* of 0\.13\.0 first/);
+  assert.match(await shell(`! ${upgrade} 2>&1`, 'helm3'), /runs 0\.7\.0.* of 0\.15\.0 first/);
   assert.deepEqual((await daemonSet('voter')).spec, installed.spec);
 
-  await shell(`${upgrade} --wait --set image.tag=0.13.0`, 'helm3', checkouts.older);
+  await shell(`${upgrade} --wait --set image.tag=0.14.0`, 'helm3', checkouts.older);
+  assert.match(await shell(`! ${upgrade} 2>&1`, 'helm3'), /runs 0\.14\.0/);
+  await shell(`${upgrade} --wait --set image.tag=0.15.0`, 'helm3', checkouts.older);
   assert.match(await shell(upgrade, 'helm3'), /STATUS: deployed/);
 });
 
