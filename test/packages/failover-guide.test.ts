@@ -56,7 +56,7 @@ test('every step moves the VIP, and watches outlast all but the cable', async (c
       await healthy();
     }
     const output = await typist.type(typed);
-    if (typed.line.includes('systemctl')) await moved();
+    if (/restart|systemctl/.test(typed.line)) await moved();
     if (typed.line.includes('events')) assert.match(output, /from node1 to node\d/);
     await healthy();
     const failures = client.log().slice(before).split('\n').length - 1;
