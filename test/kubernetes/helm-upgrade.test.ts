@@ -102,6 +102,21 @@ const steps: Steps = {
     });
   },
 
+  'a rollback after the whole upgrade resets no connection': async () => {
+    const flags = `--reuse-values --set image.repository=${repository}`;
+    await release.upgradeTo(files.chart, flags, image);
+    await untilUpgraded(...cluster.nodes.map(({ name }) => name));
+    // The new version writes to the log, which the old one must then read.
+    await release.untilReaches(await release.expose('third'), ['n1']);
+    const figures = await upgradeUnderLoad(release, members, async () => {
+      await cluster.helm('rollback holdfast -n holdfast-system');
+      await release.kubectl('rollout status daemonset --timeout=8m');
+      await untilUpgraded();
+    });
+    await cluster.kubectl('delete service third');
+    return figures;
+  },
+
   'the upgrade with --reuse-values resets no connection': async () => {
     const flags = `--reuse-values --set image.repository=${repository}`;
     const upgrade = (): Promise<void> => release.upgradeTo(files.chart, flags, image);

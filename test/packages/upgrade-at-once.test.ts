@@ -39,7 +39,8 @@ async function lastDowntime(host: Booted): Promise<{ from: number; to: number }>
   return { from: await read('ActiveExit'), to: await read('ActiveEnter') };
 }
 
-async function upgradeAll(context: TestContext): Promise<void> {
+/** Installs the package in `directory` on all hosts, under client traffic. */
+async function installOnAll(directory: string, context: TestContext): Promise<void> {
   await holderAmong(hosts, 3);
   const isRelayed = async (): Promise<boolean> =>
     (await Promise.all(hosts.map(statusOn))).every((it) => it.frontends[0]?.dataPath === 'relay');
@@ -48,7 +49,7 @@ async function upgradeAll(context: TestContext): Promise<void> {
   const traffic = await Traffic.start(lab.client, target);
   await until(async () => (await traffic.report()).openStreams === STREAMS, { what: 'streams' });
 
-  const install = ['sh', '-c', `dpkg -i ${packages}/holdfast_*.deb 2>&1`];
+  const install = ['sh', '-c', `dpkg -i ${directory}/holdfast_*.deb 2>&1`];
   const outputs = await Promise.all(
     hosts.map((host) => host.must(install, { timeoutMs: 3 * patienceMs })),
   );
@@ -83,5 +84,11 @@ async function upgradeAll(context: TestContext): Promise<void> {
   context.diagnostic(`longest gap: ${Math.round(clientGap(report).lengthMs)} ms`);
 }
 
-test(`from ${latestRelease.version}, the hosts restart in turn and no client fails`, upgradeAll);
-test('from this version, too', upgradeAll);
+test(`from ${latestRelease.version}, the hosts restart in turn and no client fails`, (t) =>
+  installOnAll(packages, t));
+test('from this version, too', (t) => installOnAll(packages, t));
+test(`back to ${latestRelease.version}, too`, async (t) => {
+  await installOnAll(packagesOf(latestRelease), t);
+  for (const { self } of await Promise.all(hosts.map(statusOn)))
+    assert.equal(self.version, latestRelease.version);
+});

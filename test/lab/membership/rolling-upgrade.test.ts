@@ -1,7 +1,7 @@
 /**
- * A rolling upgrade under client traffic from a real build of the latest release. The VIP moves
- * between versions in both directions while the wire observer checks for a second holder. The
- * cluster has Service VIPs and a speaker.
+ * A rolling upgrade under client traffic from a real build of the latest release, and the way
+ * back. The VIP moves between versions in both directions while the wire observer checks for a
+ * second holder. The cluster has Service VIPs and a speaker.
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -10,6 +10,7 @@ import { test } from 'node:test';
 import { root } from '../../../packaging/bundle.ts';
 import type { CreatedToken } from '../../../src/cluster/operations.ts';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
+import { version } from '../../../src/config/version.ts';
 import { relaying, statusOf, withAgentOf } from '../harness/agent-view.ts';
 import { until } from '../harness/clock.ts';
 import { type Cluster, steadyTiming } from '../harness/cluster.ts';
@@ -17,15 +18,16 @@ import { handsOver, moveTo } from '../harness/hand-over.ts';
 import { type Host, launcher } from '../harness/host.ts';
 import { type Lab, logTails } from '../harness/lab.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
+import type { TrafficReport } from '../harness/programs/traffic-child.ts';
 import { buildRelease, latestRelease, olderFormatRelease } from '../harness/released-build.ts';
 import { Scene } from '../harness/scene.ts';
 import { formSeeded, scan } from '../harness/seeded-services.ts';
-import { untilHealthy, untilServedBy } from '../harness/service.ts';
+import { untilHealthy, untilServedBy, untilStatus } from '../harness/service.ts';
 import type { Outcome } from '../harness/shell.ts';
 import { perFailure } from '../harness/traffic.ts';
 import { Writes } from './membership-writes.ts';
 
-const members = ['n1', 'n2', 'n3'];
+const voters = ['n1', 'n2', 'n3'];
 const serviceVips = ['10.77.0.161', '10.77.0.162', '10.77.0.163', '10.77.0.164'];
 
 const hasOlderFormat = latestRelease.format < FORMAT_VERSION;
@@ -86,11 +88,20 @@ async function upgrade({ cluster }: Scene, host: Host, program = launcher): Prom
   await untilHealthy(cluster.hosts);
 }
 
+async function untilRelayed({ lab, cluster }: Scene): Promise<void> {
+  await relaying({ lab: { ...lab, hosts: cluster.hosts } });
+}
+
+async function untilAllRun(viewer: Host, wanted: string): Promise<void> {
+  await untilStatus(viewer, `all members to run ${wanted}`, ({ members }) =>
+    members.every((member) => member.version === wanted),
+  );
+}
+
 async function rollingUpgrade(scene: Scene): Promise<void> {
   const { cluster, lab } = scene;
   const speaker = lab.host('n4');
-  const voters = { lab: { ...lab, hosts: cluster.hosts } };
-  await relaying(voters);
+  await untilRelayed(scene);
   await untilHealthy(cluster.hosts);
   const holder = await scene.holder();
   const [first, second] = cluster.hosts.filter((host) => host !== holder) as [Host, Host];
@@ -101,7 +112,7 @@ async function rollingUpgrade(scene: Scene): Promise<void> {
     const before = await traffic.report();
     const { term } = (await statusOf(holder)).cluster;
     await upgrade(scene, host);
-    await untilServedBy(traffic, members);
+    await untilServedBy(traffic, voters);
     const { failures, streamEnds } = await traffic.report();
     const failed = failures.filter(({ started }) => started > before.until);
     assert.deepEqual(failed, [], `connections failed while ${host.name} was upgraded`);
@@ -112,20 +123,23 @@ async function rollingUpgrade(scene: Scene): Promise<void> {
   await upgradeFollower(first);
   await untilSpeakerHolds(lab);
   await handsOver(holder, () => moveTo(first));
-  await untilServedBy(traffic, members);
+  await untilServedBy(traffic, voters);
   // An old speaker gets grants from a new leader, and then a new speaker from an old leader.
   await untilSpeakerHolds(lab);
   await handsOver(first, () => moveTo(holder));
-  await untilServedBy(traffic, members);
+  await untilServedBy(traffic, voters);
   await upgrade(scene, speaker);
   await upgradeFollower(second);
   await untilSpeakerHolds(lab);
   await handsOver(holder, () => upgrade(scene, holder));
-  await relaying(voters);
-  await untilServedBy(traffic, members);
+  await untilRelayed(scene);
+  await untilServedBy(traffic, voters);
   await writes.stop();
 
-  const report = await traffic.stop();
+  assertUnharmed(await traffic.stop());
+}
+
+function assertUnharmed(report: TrafficReport): void {
   assert.deepEqual(report.streamEnds, [], 'long-lived connections must survive with relay');
   // A SYN sent during a handover is retransmitted, and then served.
   const errors = [...perFailure(report)].filter(([reason]) => reason !== 'lost');
@@ -176,25 +190,32 @@ test(`rolling upgrade from ${latestRelease.version} under client traffic`, async
     await (await scene.holder()).killAgent();
     await cluster.settled();
     await using traffic = await scene.traffic({ everyMs: 20 });
-    await untilServedBy(traffic, members);
+    await untilServedBy(traffic, voters);
     if (hasOlderFormat) await assertOldHostIsRefused(scene);
     await untilSpeakerHolds(lab);
     for (const vip of serviceVips) assertNeverTwo(await serviceObserver.report(vip));
   });
 });
 
-test(`an unfinished upgrade goes back to ${latestRelease.version}`, async () => {
+test(`a finished upgrade goes back to ${latestRelease.version} under client traffic`, async () => {
   const program = await buildRelease(latestRelease);
   await withScene({ program, hosts: 4, form: formWithServices }, async (scene) => {
     const { lab, cluster } = scene;
-    const spec = await lab.host('n1').json(['get', 'spec']);
-    await using traffic = await scene.traffic({ everyMs: 20 });
-    // The speaker keeps the old release, and so the cluster keeps the old format.
-    for (const host of cluster.hosts) await upgrade(scene, host);
-    for (const host of cluster.hosts) await upgrade(scene, host, program);
-    await untilServedBy(traffic, members);
+    const [n1, members] = [lab.host('n1'), [...cluster.hosts, lab.host('n4')]];
+    for (const host of members) await upgrade(scene, host);
+    await untilAllRun(n1, version);
+    await n1.must(['token', 'create', '--description', 'by the new version']);
+    const spec = await n1.json(['get', 'spec']);
+
+    await untilRelayed(scene);
+    await using traffic = await scene.traffic({ everyMs: 20, streams: 6 });
+    for (const host of members) await upgrade(scene, host, program);
+    await untilAllRun(n1, latestRelease.version);
+    await untilServedBy(traffic, voters);
     await untilSpeakerHolds(lab);
-    assert.deepEqual(await lab.host('n1').json(['get', 'spec']), spec);
+    assertUnharmed(await traffic.stop());
+    assert.deepEqual(await n1.json(['get', 'spec']), spec);
+    assert.match(await n1.must(['token', 'list']), /by the new version/);
   });
 });
 

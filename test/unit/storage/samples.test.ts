@@ -7,12 +7,13 @@ import { test } from 'node:test';
 import { ClusterState as StoredState } from '../../../proto/gen/state.ts';
 import { specToDocument } from '../../../src/cluster/spec/document.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/codec.ts';
-import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { type ClusterState, FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
 import { replay } from '../../../src/cluster/state/state-machine.ts';
 import { readAgentConfigIfThere } from '../../../src/config/agent-file.ts';
 import { readPki } from '../../../src/pki/files.ts';
 import { readOffline } from '../../../src/storage/read-offline.ts';
 import { decodeSnapshotFile } from '../../../src/storage/snapshot-file.ts';
+import { latestRelease } from '../../lab/harness/released-build.ts';
 import { type Sample, sampledReleases, unpackSample, voterNames } from '../../samples/samples.ts';
 
 /** Every stored field but the state's own format, which today's version raises. */
@@ -36,6 +37,16 @@ function assertShows(state: ClusterState, printed: Sample): void {
     assert.deepEqual(own.map(({ address }) => address).sort(), addresses.toSorted(), key);
   }
 }
+
+test(`${latestRelease.version} can read the state of an upgraded cluster with no new setting`, () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'holdfast-sample-'));
+  const { backup } = unpackSample(latestRelease.format, directory.path);
+  const state = decodeState(decodeSnapshotFile(readFileSync(backup, 'utf8')).state);
+  const members = state.members.map((member) => ({ ...member, formatVersion: FORMAT_VERSION }));
+  const { formatVersion } = StoredState.decode(encodeState({ ...state, members }));
+  const advice = 'label a snapshot with the format that its contents need; see CONTRIBUTING.md';
+  assert.equal(formatVersion, latestRelease.format, advice);
+});
 
 for (const { format, version } of sampledReleases) {
   test(`a backup of format ${format}, saved by ${version}, loses no field`, () => {
