@@ -61,6 +61,12 @@ export function candidatesOf({ policy, pods }: ServicePlan, { hosts, drained }: 
     .filter((name) => policy === 'Cluster' || pods.includes(name));
 }
 
+/** The candidates, or if all of those are drained, the drained ones, which then keep serving. */
+export function possibleHoldersOf(service: ServicePlan, state: State): string[] {
+  const candidates = candidatesOf(service, state);
+  return candidates.length > 0 ? candidates : candidatesOf(service, { ...state, drained: [] });
+}
+
 /** Whether a sound member could hold the Service's VIPs, and would find a sound pod. */
 export function hasSoundCandidate(
   service: ServicePlan,
@@ -80,7 +86,10 @@ export function canBeServed(client: Client, history: History, at: number): boole
   const service = state.services.find(({ name }) => name === client.service);
   if (service !== undefined) {
     const mayMove = hasQuorum(state, faults) || mayBeAdopted(service, history, at);
-    return mayMove && hasSoundCandidate(service, state, faults);
+    // A drain changes nothing for a VIP that only one member can hold.
+    const undrained = { ...state, drained: [] };
+    const isSole = candidatesOf(service, undrained).length === 1;
+    return mayMove && hasSoundCandidate(service, isSole ? undrained : state, faults);
   }
   const voters = votersOf(state);
   return (

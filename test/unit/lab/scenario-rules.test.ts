@@ -415,18 +415,19 @@ const resets = {
 } as const;
 
 test('a Service without a candidate excuses its own clients, and a report of only that', () => {
-  const drained = [[{ drained: ['n2'] }, 6]] as const;
-  assert.deepEqual(broken({ ...resets, states: drained }), [ofApi]);
-  assert.deepEqual(broken({ ...resets, states: [[{ drained: ['n1'] }, 6]] }), [ofApi, ofService]);
+  const onNoMember = { services: [{ ...web, pods: ['n3'] }] };
+  const states = [[onNoMember, 6]] as const;
+  assert.deepEqual(broken({ ...resets, states }), [ofApi]);
+  assert.deepEqual(broken({ ...resets, states: [[{ drained: ['n2'] }, 6]] }), [ofApi, ofService]);
   const earlier = [
-    [{ drained: ['n2'] }, 3],
-    [{ drained: [] }, 4],
+    [onNoMember, 3],
+    [{}, 4],
   ] as const;
   assert.deepEqual(broken({ ...resets, states: earlier }), [ofApi, ofService]);
 
   const reporting = (sample: Partial<Sample>): string[] => {
     const n2 = (at: number) => at > 6 && { ...named, faults: ['service-no-holder'], ...sample };
-    return broken({ seconds: 50, steps: resets.steps, states: drained, fails: (at) => at > 6, n2 });
+    return broken({ seconds: 50, steps: resets.steps, states, fails: (at) => at > 6, n2 });
   };
   assert.deepEqual(reporting({}), []);
   assert.deepEqual(reporting({ verdict: 'down' }).at(-1), '4 n2');

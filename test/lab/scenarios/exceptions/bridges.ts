@@ -3,21 +3,24 @@ import {
   alarmOf,
   currentState,
   type History,
-  hasFailed,
   holdersDuring,
   type Period,
   periodsDuring,
-  within,
 } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import { isOutside, type ServicePlan, type State, type Step, vipsOf } from '../scenario.ts';
 import { candidatesOf, faultsDuring, isBroken } from '../soundness.ts';
-import { type Exception, isProbed, plansOf, SAMPLE_AGE_MS } from './context.ts';
+import {
+  type Exception,
+  failsOnlyShare,
+  isProbed,
+  lastHoldersOf,
+  plansOf,
+  SAMPLE_AGE_MS,
+} from './context.ts';
 
 /** The probe has compared all members by then. */
 const PROBED_MS = 30_000;
-/** A run of failures that is less likely than this is an outage, and not bad luck. */
-const LEAST_CHANCE = 1e-4;
 const silencingSteps: readonly (Step['kind'] | undefined)[] = [
   'hung-host',
   'hung-agent',
@@ -122,15 +125,14 @@ function isDroppedByBridge(violation: Violation, history: History): boolean {
   const { client, rule, at } = violation;
   if (client === undefined) return false;
   const span = { since: violation.since - SAMPLE_AGE_MS, at };
-  const holders = [...holdersDuring(history, client.vip, span)];
-  const attempts = within(history.attempts, { since: 0, at }).filter(
-    (it) => it.client === client && it.outcome !== null,
-  );
-  const failuresInRow = attempts.length - 1 - attempts.findLastIndex((it) => !hasFailed(it));
+  // Rule 1 asks for the cause of ten seconds of failures, which a failover may have interrupted.
+  const holders = [
+    ...(rule === 1 ? holdersDuring(history, client.vip, span) : lastHoldersOf(violation, history)),
+  ];
   const isExplained = (holder: string, service: ServicePlan, state: State): boolean => {
     const { pods } = service;
     if (pods.includes(holder) && !state.deadPods.includes(holder))
-      return pods.length > 1 && (1 - 1 / pods.length) ** failuresInRow >= LEAST_CHANCE;
+      return pods.length > 1 && failsOnlyShare(violation, history, 1 - 1 / pods.length);
     return rule >= 6 || !canProbeFindPod(service, state);
   };
   return (

@@ -2,17 +2,23 @@
 import {
   currentState,
   type History,
+  hasFailed,
   holdersDuring,
   type Period,
   periodAt,
   periodsDuring,
   type Span,
   statesDuring,
+  within,
 } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import type { ServicePlan, State, Step } from '../scenario.ts';
-import { candidatesOf } from '../soundness.ts';
+import { possibleHoldersOf } from '../soundness.ts';
 
+/**
+ * Each exception needs a situation in test/unit/lab/scenario-total-outages.test.ts, which shows
+ * that it does not excuse a total outage.
+ */
 export interface Exception {
   readonly name: string;
   readonly rules: readonly Violation['rule'][];
@@ -27,6 +33,8 @@ const GRANT_MS = { steady: 7_500, lan: 1_000 };
 const TAKEOVER_MS = 2_000;
 /** The record of a move can follow the break that it causes by this long. */
 export const MOVE_SEEN_MS = 500;
+/** A run of failures that is less likely than this is an outage, and not bad luck. */
+const LEAST_CHANCE = 1e-4;
 export const cuts: readonly (Step['kind'] | undefined)[] = ['cable', 'silence'];
 export const restarts: readonly (Step['kind'] | undefined)[] = [
   'restart-agent',
@@ -44,6 +52,26 @@ export function acceptorsOf({ client, since }: Violation, history: History): Set
   return holdersDuring(history, client?.vip ?? '', { since: since - MOVE_SEEN_MS, at: since });
 }
 
+/**
+ * The hosts that held the client's VIP when the violation ended. A limit of an earlier holder does
+ * not explain why a VIP that has left it stays down.
+ */
+export function lastHoldersOf({ client, at }: Violation, history: History): Set<string> {
+  return holdersDuring(history, client?.vip ?? '', { since: at - SAMPLE_AGE_MS, at });
+}
+
+/**
+ * Whether chance explains the client's latest failures, if each attempt fails with the probability
+ * `share`. With one of two pods dead, 13 failures in a row are bad luck, and 14 are an outage.
+ */
+export function failsOnlyShare(violation: Violation, history: History, share: number): boolean {
+  const attempts = within(history.attempts, { since: 0, at: violation.at }).filter(
+    (it) => it.client === violation.client && it.outcome !== null,
+  );
+  const failuresInRow = attempts.length - 1 - attempts.findLastIndex((it) => !hasFailed(it));
+  return share ** failuresInRow >= LEAST_CHANCE;
+}
+
 export function faultsOfAcceptor(violation: Violation, history: History): Period[] {
   const { at } = violation;
   const acceptors = acceptorsOf(violation, history);
@@ -53,7 +81,7 @@ export function faultsOfAcceptor(violation: Violation, history: History): Period
 }
 
 export function hasNoCandidate(service: ServicePlan, state: State): boolean {
-  return candidatesOf(service, state).length === 0;
+  return possibleHoldersOf(service, state).length === 0;
 }
 
 /** The client's Service in each state of the span. Empty for the control-plane VIP. */

@@ -51,7 +51,7 @@ export const filters: readonly Exception[] = [
       !isFilterReported(history, violation.at),
   },
   {
-    name: 'If an agent stops, hangs or restarts before the first self-test, a filter hangs the connections of its host',
+    name: 'A filter hangs the connections of a host whose agent is away before the first self-test',
     rules: [3, 6, 12],
     limit: 'docs/design/probes.md#effects',
     applies: isForwardedToUntestedHost,

@@ -10,7 +10,7 @@ import {
 } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import { isOutside, vipsOf } from '../scenario.ts';
-import { candidatesOf } from '../soundness.ts';
+import { possibleHoldersOf } from '../soundness.ts';
 import {
   cuts,
   type Exception,
@@ -32,7 +32,7 @@ const HANDSHAKE_RETRY_MS = 1_500;
 
 export const operations: readonly Exception[] = [
   {
-    name: 'A VIP needs an undrained member on a Node; with `Local`, that Node must have one of the pods',
+    name: 'A VIP needs a member on a Node; with `Local`, that Node must have one of the pods',
     rules: [3, 4, 6, 7],
     limit: 'docs/guides/service-failover.md#which-member-holds-a-vip',
     applies: (violation, history) =>
@@ -182,7 +182,7 @@ function restartedAt({ at }: Violation, history: History): readonly string[] {
 function restartsOnlyCandidate(violation: Violation, history: History): boolean {
   const restarted = restartedAt(violation, history);
   return plansOf(violation, history).some(([service, state]) => {
-    const candidates = candidatesOf(service, state);
+    const candidates = possibleHoldersOf(service, state);
     return candidates.length === 1 && restarted.includes(candidates[0] ?? '');
   });
 }

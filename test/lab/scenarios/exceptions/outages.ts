@@ -1,9 +1,15 @@
 /** Exceptions for clients that go on failing while a fault lasts, under rules 1 and 13. Pure. */
-import { currentState, type History, holdersDuring } from '../history.ts';
+import { currentState, type History } from '../history.ts';
 import type { Violation } from '../rules.ts';
 import { isOutside } from '../scenario.ts';
-import { faultsDuring, hasQuorum, hasSoundCandidate, isBroken } from '../soundness.ts';
-import { type Exception, isProbed, plansOf } from './context.ts';
+import {
+  candidatesOf,
+  faultsDuring,
+  hasQuorum,
+  hasSoundCandidate,
+  isBroken,
+} from '../soundness.ts';
+import { type Exception, failsOnlyShare, isProbed, lastHoldersOf, plansOf } from './context.ts';
 
 export const outages: readonly Exception[] = [
   {
@@ -11,18 +17,10 @@ export const outages: readonly Exception[] = [
     name: 'kube-proxy sends connections to the pod of a dead node until Kubernetes withdraws the pod',
     rules: [13],
     limit: 'docs/guides/dead-nodes.md',
-    applies: (violation, history) => {
-      const faults = faultsDuring(history, violation);
-      const isInside = violation.client !== undefined && !isOutside(violation.client);
-      return plansOf(violation, history).some(
-        ([{ policy, pods }, { deadPods }]) =>
-          (isInside || policy === 'Cluster') &&
-          pods.some((it) => isBroken('pod', it, faults) && !deadPods.includes(it)),
-      );
-    },
+    applies: failsOnlyShareOfDeadPods,
   },
   {
-    name: 'A node that does not forward is not reported if the Service probe cannot compare it with another',
+    name: 'A node that does not forward is not reported if the Service probe cannot compare it',
     rules: [1],
     limit: 'docs/guides/service-failover.md#nodes-that-cannot-forward',
     applies: (violation, history) =>
@@ -31,7 +29,7 @@ export const outages: readonly Exception[] = [
   {
     // MetalLB has no such probe, and keeps a VIP on any node that does not forward. But it sends
     // clients only to the holder, so this is no reason for the other nodes of a spread VIP.
-    name: 'A holder that does not forward keeps its VIP if the Service probe cannot compare it with another node',
+    name: 'A holder that does not forward keeps its VIP if the Service probe cannot compare it',
     rules: [13],
     limit: 'docs/guides/service-failover.md#nodes-that-cannot-forward',
     applies: (violation, history) =>
@@ -66,9 +64,27 @@ export const outages: readonly Exception[] = [
   },
 ];
 
+/** The other pods must still serve their share, and an outside client needs a holder for that. */
+function failsOnlyShareOfDeadPods(violation: Violation, history: History): boolean {
+  const { client } = violation;
+  if (client === undefined) return false;
+  const faults = faultsDuring(history, violation);
+  const hasHolder = lastHoldersOf(violation, history).size > 0;
+  return plansOf(violation, history).some(([{ policy, pods }, { deadPods }]) => {
+    const endpoints = pods.filter((it) => !deadPods.includes(it));
+    const dead = endpoints.filter((it) => isBroken('pod', it, faults));
+    return (
+      (!isOutside(client) || (policy === 'Cluster' && hasHolder)) &&
+      dead.length > 0 &&
+      failsOnlyShare(violation, history, dead.length / endpoints.length)
+    );
+  });
+}
+
 interface UnnoticedDrop {
   readonly canBeProbed: boolean;
   readonly isHolder: boolean;
+  /** The node gets a share of a spread Service, and the other nodes still serve theirs. */
   readonly isSpreadTo: boolean;
 }
 
@@ -80,7 +96,8 @@ function unnoticedDrops(violation: Violation, history: History): readonly Unnoti
   const dropping = faults.flatMap(({ step, hosts }) =>
     step.kind === 'no-forwarding' ? hosts : [],
   );
-  const holders = holdersDuring(history, client.vip, violation);
+  const holders = lastHoldersOf(violation, history);
+  if (holders.size === 0) return [];
   return plansOf(violation, history).flatMap(([service, state]) => {
     // On bridged NICs, each node reaches only its own pods. So no node answers every probe of a
     // `Cluster` Service with pods on several nodes. `status` must still report that.
@@ -92,10 +109,16 @@ function unnoticedDrops(violation: Violation, history: History): readonly Unnoti
       hasQuorum(state, faults) &&
       hasSoundCandidate(service, state, faults);
     if (canCompare) return [];
+    const sound = candidatesOf(service, state).filter(
+      (it) => !faults.some(({ hosts }) => hosts.includes(it)),
+    );
+    const isSpread =
+      service.policy === 'spread' &&
+      failsOnlyShare(violation, history, 1 - sound.length / service.pods.length);
     return dropping.map((host) => ({
       canBeProbed: isProbed(service, state),
       isHolder: holders.has(host),
-      isSpreadTo: service.policy === 'spread' && service.pods.includes(host),
+      isSpreadTo: isSpread && service.pods.includes(host),
     }));
   });
 }
