@@ -20,7 +20,7 @@ import type { Grant, GrantNotice, GrantRequest } from '../../raft/message.ts';
 import type { Millis, NodeId, Term } from '../../raft/types.ts';
 import type { ClusterNode } from '../node/node.ts';
 import { usesEcmp } from '../spec/routing.ts';
-import { revocationTime } from '../state/former-owners.ts';
+import { revocationStamp } from '../state/former-owners.ts';
 import { pathBetween } from '../state/link-test.ts';
 import { votes } from '../state/roles.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
@@ -262,8 +262,7 @@ export class Grantor {
     const addresses = revoke.filter((address) => memberById(state, ownerOf(address)) !== undefined);
     if (addresses.length === 0) return {};
     const haveFailed = addresses.map((address) => !hosts.has(ownerOf(address)));
-    const nowWallMs = revocationTime(this.#deps.clock.wallNow(), haveFailed);
-    return { planned: { addresses, nowWallMs } };
+    return { planned: { addresses, ...revocationStamp(this.#deps.clock.wallNow(), haveFailed) } };
   }
 
   /**

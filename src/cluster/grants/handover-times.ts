@@ -8,13 +8,7 @@
  * which ends the handover, and those clients are reset.
  */
 import type { NodeId } from '../../raft/types.ts';
-import {
-  ENDED_WALL_MS,
-  needsRenewal,
-  plannedTime,
-  type Renewal,
-  recentOwners,
-} from '../state/former-owners.ts';
+import { ENDED_WALL_MS, needsRenewal, type Renewal, recentOwners } from '../state/former-owners.ts';
 import { lacksReadyNode } from '../state/ready-nodes.ts';
 import { noServices, type PlaceVips } from '../state/services.ts';
 import type { ClusterState } from '../state/state.ts';
@@ -51,5 +45,5 @@ export function handoverTimes(
   const owners = reported(({ vips }) => vips?.connected).filter((it) =>
     needsRenewal(formerOwners, it, nowWallMs),
   );
-  return owners.length > 0 ? { renewed: { owners, nowWallMs: plannedTime(nowWallMs) } } : {};
+  return owners.length > 0 ? { renewed: { owners, nowWallMs, cause: 'planned' } } : {};
 }

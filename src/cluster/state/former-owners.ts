@@ -23,20 +23,21 @@ export const FRESH_MOVE_MS: Millis = 30_000;
  * see the record as expired.
  */
 export const ENDED_WALL_MS = 0;
-/**
- * A former owner's record has no field that says whether the owner failed or gave the VIP up. So
- * the leader encodes that in the record's time, by adding one of these two fractions to the whole
- * milliseconds. Members could also infer a failure from the record's backdated time, but that
- * depends on two hosts' clocks agreeing. The time is stored as a double, so members of all versions
- * preserve the fraction.
- */
-const FAILURE_MARK_MS: Millis = 0.5;
-const PLANNED_MARK_MS: Millis = 0.25;
 const CLOCK_SKEW_MS: Millis = 2_000;
 /** Equals MAX_HOPS in linux/responder/handover.h. */
 export const MAX_FORMER_OWNERS = 4;
 
-export interface FormerOwner {
+interface WithCause {
+  /** Whether the owner failed or gave the VIP up. Absent if the leader has not said which. */
+  readonly cause?: 'failure' | 'planned';
+}
+
+/** The time and the cause that one command gives to all the records that it writes. */
+export interface Stamp extends WithCause {
+  readonly nowWallMs: number;
+}
+
+export interface FormerOwner extends WithCause {
   readonly id: NodeId;
   readonly releasedWallMs: number;
 }
@@ -48,9 +49,8 @@ export type FormerOwners = ReadonlyMap<string, readonly FormerOwner[]>;
  * Accompanies a command that takes VIPs from their owners. For the VIPs in `addresses`, the owner
  * is recorded as a former owner, so that its connections are handed over.
  */
-export interface PlannedMoves {
+export interface PlannedMoves extends Stamp {
   readonly addresses: readonly string[];
-  readonly nowWallMs: number;
 }
 
 /**
@@ -70,34 +70,29 @@ export function isFreshFailover({ releasedWallMs }: FormerOwner, nowWallMs: numb
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < CLOCK_SKEW_MS;
 }
 
-/** The time that the leader records for an owner that has not failed. */
-export function plannedTime(nowWallMs: number): number {
-  return Math.floor(nowWallMs) + PLANNED_MARK_MS;
+/**
+ * The stamp for the former owners of the VIPs that one command revokes, given whether each owner
+ * has failed. If only some have, the time is backdated as for a failover, and there is no cause.
+ * Members then judge by the age, and treat all those owners as failed. That can reset the clients
+ * of a host that was only drained, but it leaves no client of a failed host hanging.
+ */
+export function revocationStamp(nowWallMs: number, haveFailed: readonly boolean[]): Stamp {
+  if (!haveFailed.includes(true)) return { nowWallMs, cause: 'planned' };
+  const backdated = { nowWallMs: Math.floor(nowWallMs) - FRESH_MOVE_MS };
+  return haveFailed.includes(false) ? backdated : { ...backdated, cause: 'failure' };
 }
 
 /**
- * The time to record for the former owners of the VIPs that one command revokes, given whether each
- * owner has failed. The time tells members what happened (see `FAILURE_MARK_MS`), but all records
- * of a command share one time.
- *
- * So if only some owners have failed, the time is backdated as for a failover, and gets no
- * fraction. Members then judge by its age, and treat all those owners as failed. That can reset the
- * clients of a host that was only drained, but it leaves no client of a failed host hanging.
+ * Whether a record that has just arrived is of an owner that failed. Without a cause, a failure is
+ * recognized by the backdated time, which depends on two hosts' clocks agreeing.
  */
-export function revocationTime(nowWallMs: number, haveFailed: readonly boolean[]): number {
-  if (!haveFailed.includes(true)) return plannedTime(nowWallMs);
-  return Math.floor(nowWallMs) - FRESH_MOVE_MS + (haveFailed.includes(false) ? 0 : FAILURE_MARK_MS);
-}
-
-/**
- * Whether a record that has just arrived is of an owner that failed. The leader encodes that in the
- * fraction of the record's time. If the time has no fraction, as with leaders before 0.12.0, a
- * failure is recognized by the time being backdated by about `FRESH_MOVE_MS`.
- */
-export function isFailover({ releasedWallMs }: FormerOwner, nowWallMs: number): boolean {
-  const mark = releasedWallMs % 1;
-  if (mark !== 0) return mark === FAILURE_MARK_MS;
+export function isFailover({ releasedWallMs, cause }: FormerOwner, nowWallMs: number): boolean {
+  if (cause !== undefined) return cause === 'failure';
   return Math.abs(nowWallMs - releasedWallMs - FRESH_MOVE_MS) < FRESH_MOVE_MS / 2;
+}
+
+export function recordOf(id: NodeId, { nowWallMs, cause }: Stamp): FormerOwner {
+  return { id, releasedWallMs: nowWallMs, ...(cause && { cause }) };
 }
 
 export interface Renewal {
@@ -116,9 +111,8 @@ export function needsRenewal(
   return nowWallMs - former.releasedWallMs >= HANDOVER_MS / 2;
 }
 
-export interface Renewals {
+export interface Renewals extends Stamp {
   readonly owners: readonly Renewal[];
-  readonly nowWallMs: number;
 }
 
 /**
@@ -129,9 +123,7 @@ export function withRenewals(before: FormerOwners, renewed: Renewals | undefined
   if (renewed === undefined) return before;
   const after = new Map(before);
   for (const { address, id } of renewed.owners) {
-    const owners = after
-      .get(address)
-      ?.map((it) => (it.id === id ? { id, releasedWallMs: renewed.nowWallMs } : it));
+    const owners = after.get(address)?.map((it) => (it.id === id ? recordOf(id, renewed) : it));
     if (owners !== undefined) after.set(address, owners);
   }
   return after;
@@ -174,8 +166,7 @@ export function withRevocations(
   const isPlanned = new Set(planned?.addresses);
   for (const [address, id] of revoked) {
     const others = (before.get(address) ?? []).filter((it) => it.id !== id);
-    const first =
-      planned && isPlanned.has(address) ? [{ id, releasedWallMs: planned.nowWallMs }] : [];
+    const first = planned && isPlanned.has(address) ? [recordOf(id, planned)] : [];
     after.set(address, [...first, ...others].slice(0, MAX_FORMER_OWNERS));
   }
   for (const [address, owners] of after) {

@@ -2,6 +2,7 @@
 import type * as pb from '../../../proto/gen/state.ts';
 import { type ControllerFindings, type FindingList, noFindings } from './controller-findings.ts';
 import type { FormerAddress } from './former-addresses.ts';
+import { recordOf, type Stamp } from './former-owners.ts';
 import type { ProbeFailure, ProbeFindings } from './probes.ts';
 import type {
   Allocation,
@@ -24,7 +25,7 @@ export function servicesToProto(services: ServiceState): pb.ServiceState {
     forwarding: services.forwarding && forwardingToProto(services.forwarding),
     formerOwners: [...(services.formerOwners ?? [])].map(([address, owners]) => ({
       address,
-      owners: [...owners],
+      owners: owners.map((it) => ({ id: it.id, releasedWallMs: stored(it.releasedWallMs, it) })),
     })),
     formerAddresses: [...(services.formerAddresses ?? [])],
     findings: services.findings && findingsToProto(services.findings),
@@ -44,7 +45,12 @@ export function servicesFromProto(message: pb.ServiceState): ServiceState {
     ...(probes && { probes: probesFromProto(probes) }),
     ...(forwarding && { forwarding: forwardingFromProto(forwarding) }),
     ...(formerOwners.length > 0 && {
-      formerOwners: new Map(formerOwners.map(({ address, owners }) => [address, owners])),
+      formerOwners: new Map(
+        formerOwners.map(({ address, owners }) => [
+          address,
+          owners.map((it) => recordOf(it.id, stampOf(it.releasedWallMs))),
+        ]),
+      ),
     }),
     allocations: new Map(services.allocations.map((it) => [it.address, allocationFromProto(it)])),
     assignments: new Map(services.assignments.map(({ address, ...rest }) => [address, rest])),
@@ -85,30 +91,49 @@ function formerFromProto({ reservedUntilWallMs, ...record }: pb.FormerAddress): 
 }
 
 export function placeVipsToProto(command: PlaceVips): pb.PlaceVips {
-  const { revoke, assign, grantMs, forwarding, planned } = command;
+  const { revoke, assign, grantMs, forwarding, planned, renewed } = command;
   return {
     revoke: [...revoke],
     assign: assign.map((step) => ({ ...step, owner: step.owner ?? undefined })),
     grantMs: grantMs ?? undefined,
     probes: command.probes && probesToProto(command.probes),
     forwarding: forwarding && forwardingToProto(forwarding),
-    renewed: command.renewed && { ...command.renewed, owners: [...command.renewed.owners] },
-    planned: planned && { ...planned, addresses: [...planned.addresses] },
+    renewed: renewed && {
+      owners: [...renewed.owners],
+      nowWallMs: stored(renewed.nowWallMs, renewed),
+    },
+    planned: planned && {
+      addresses: [...planned.addresses],
+      nowWallMs: stored(planned.nowWallMs, planned),
+    },
   };
 }
 
 export function placeVipsFromProto(command: pb.PlaceVips): PlaceVips {
-  const { revoke, assign, grantMs, forwarding, planned } = command;
+  const { revoke, assign, grantMs, forwarding, planned, renewed } = command;
   return {
     type: 'place-vips',
     revoke,
     assign: assign.map((step) => ({ ...step, owner: step.owner ?? null })),
     grantMs: grantMs ?? null,
-    ...(planned && { planned }),
-    ...(command.renewed && { renewed: command.renewed }),
+    ...(planned && { planned: { ...planned, ...stampOf(planned.nowWallMs) } }),
+    ...(renewed && { renewed: { ...renewed, ...stampOf(renewed.nowWallMs) } }),
     ...(command.probes && { probes: probesFromProto(command.probes) }),
     ...(forwarding && { forwarding: forwardingFromProto(forwarding) }),
   };
+}
+
+/** The protobuf messages have no field for a former owner's `cause`. It is the time's fraction. */
+const FRACTIONS = { failure: 0.5, planned: 0.25 } as const;
+
+function stored(wallMs: number, { cause }: Pick<Stamp, 'cause'>): number {
+  return cause === undefined ? wallMs : Math.floor(wallMs) + FRACTIONS[cause];
+}
+
+/** The time keeps its fraction, so that members of all versions expire the same records. */
+function stampOf(nowWallMs: number): Stamp {
+  const cause = (['failure', 'planned'] as const).find((it) => FRACTIONS[it] === nowWallMs % 1);
+  return { nowWallMs, ...(cause && { cause }) };
 }
 
 /**

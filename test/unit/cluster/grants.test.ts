@@ -16,6 +16,7 @@ import {
   HANDOVER_MS,
   isFailover,
   isFreshFailover,
+  recordOf,
 } from '../../../src/cluster/state/former-owners.ts';
 import {
   type Allocation,
@@ -232,7 +233,8 @@ test('a leader renews the handover of a former owner that reports connections', 
   clock.advance(1);
   const command = defined(proposals[0], 'a proposal');
   assert.deepEqual(command.renewed?.owners, [{ address, id: 'a' }]);
-  assert.deepEqual(decodeCommand(encodeCommand(command)), command);
+  const { renewed } = decodeCommand(encodeCommand(command)) as PlaceVips;
+  assert.deepEqual(renewed, { ...command.renewed, nowWallMs: command.renewed.nowWallMs + 0.25 });
 });
 
 test('a leader says whether the owners have failed, unless a command has both kinds', () => {
@@ -248,7 +250,7 @@ test('a leader says whether the owners have failed, unless a command has both ki
     const planned = grantor.planned(state, revoke, new Map([['live', {} as Host]]));
     const command: PlaceVips = { type: 'place-vips', revoke, assign: [], grantMs: null };
     const decoded = decodeCommand(encodeCommand({ ...command, ...planned })) as PlaceVips;
-    const former = { id: '', releasedWallMs: defined(decoded.planned, 'the record').nowWallMs };
+    const former = recordOf('', defined(decoded.planned, 'the record'));
     const isOldEnough = isFreshFailover(former, clock.wallNow());
     assert.equal(isOldEnough, revoke.includes('of-lost'), 'for members of earlier versions');
     return [0, 30_000].map((aheadMs) => isFailover(former, clock.wallNow() + aheadMs));

@@ -4,7 +4,11 @@ import { type Millis, sleep } from '../../../src/base/clock.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import type { ProgramAnswer } from '../../../src/base/tcp-probe.ts';
 import type { PoolSpec } from '../../../src/cluster/spec/spec.ts';
-import { revocationTime } from '../../../src/cluster/state/former-owners.ts';
+import {
+  type FormerOwner,
+  recordOf,
+  revocationStamp,
+} from '../../../src/cluster/state/former-owners.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { decodeArp } from '../../../src/vip/arp.ts';
@@ -200,7 +204,7 @@ export class SegmentCluster {
   #base: ClusterState;
   readonly #allocations: ReadonlyMap<string, Allocation>;
   readonly #owners = new Map<string, SegmentHost>();
-  readonly #formerOwners = new Map<string, { id: string; releasedWallMs: number }[]>();
+  readonly #formerOwners = new Map<string, FormerOwner[]>();
 
   constructor(segment: Segment, hosts: readonly SegmentHost[], options: ClusterOptions) {
     const { vips, pool, isSpread = false, voters = hosts.length } = options;
@@ -284,10 +288,9 @@ export class SegmentCluster {
   /** Moves the VIPs of a host whose grant has ended. That host does not learn of it. */
   failOver(
     host: SegmentHost,
-    releasedWallMs = revocationTime(this.#segment.clock.wallNow(), [true]),
+    stamp = revocationStamp(this.#segment.clock.wallNow(), [true]),
   ): void {
-    for (const vip of this.vipsOf(host))
-      this.#formerOwners.set(vip, [{ id: host.id, releasedWallMs }]);
+    for (const vip of this.vipsOf(host)) this.#formerOwners.set(vip, [recordOf(host.id, stamp)]);
     const { agent } = host;
     host.agent = null;
     this.reassign(host);
@@ -297,8 +300,7 @@ export class SegmentCluster {
   /** A planned move to a running agent or to none. Its clock may be ahead of the leader's. */
   move(vip: string, to: SegmentHost | null, aheadMs: Millis = 0): void {
     const id = this.#owners.get(vip)?.id ?? '';
-    const releasedWallMs = revocationTime(this.#segment.clock.wallNow() - aheadMs, [false]);
-    const former = { id, releasedWallMs };
+    const former = recordOf(id, revocationStamp(this.#segment.clock.wallNow() - aheadMs, [false]));
     this.#formerOwners.set(vip, [former, ...(this.#formerOwners.get(vip) ?? [])]);
     if (to === null) this.#owners.delete(vip);
     else this.#owners.set(vip, to);

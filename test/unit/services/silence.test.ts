@@ -1,7 +1,7 @@
 /** For how long the connections of a Service wait for a silent host, on a virtual clock. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FRESH_MOVE_MS } from '../../../src/cluster/state/former-owners.ts';
+import { revocationStamp } from '../../../src/cluster/state/former-owners.ts';
 import { type ClusterOptions, Segment } from './segment.ts';
 
 const vip = '10.0.1.1';
@@ -108,11 +108,11 @@ for (const aheadMs of [16_000, 30_000, 44_000]) {
   });
 }
 
-test('under a leader of 0.11.0, a failed holder that reboots stays gone', async () => {
+test('a failed holder that reboots stays gone, even if its record has no cause', async () => {
   const { segment, cluster, first, resets } = await begin();
   Object.assign(first, { isPlugged: false, hasGrant: false });
   await segment.run(GRANT_MS);
-  cluster.failOver(first, Math.floor(segment.clock.wallNow()) - FRESH_MOVE_MS);
+  cluster.failOver(first, revocationStamp(segment.clock.wallNow(), [true, false]));
   await segment.run(10_000);
   first.isPlugged = true;
   assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
