@@ -1,8 +1,14 @@
 /**
- * Decides when a host counts as dead. A host is *silent* from its first unanswered probe: VIPs and
- * new connections leave it, but its established connections wait. After a few seconds it is *gone*,
- * and those connections are reset. A *stall* is a time in which all other hosts are silent too, so
- * that the network may be at fault. See "Silent hosts" in docs/design/connections.md. Pure.
+ * Decides when a host counts as dead. Its silence has three stages:
+ *
+ * 1. It is *silent* from its first unanswered probe. VIPs and new connections leave it, but its
+ *    established connections wait.
+ * 2. It is *gone* after a few seconds, and those connections are reset.
+ * 3. It is *lost* once no reply can still be on its way.
+ *
+ * A *stall* is a time in which all other hosts are silent too, so that the network may be at fault.
+ * A host is then gone only much later, and is never lost. See "Silent hosts" in
+ * docs/design/connections.md. Pure.
  */
 import type { Millis } from './clock.ts';
 
@@ -79,5 +85,9 @@ export class Silence {
     return this.#wasCutOff
       ? this.hasLasted(STALL_MS + SILENCE_GRACE_MS)
       : this.hasLastedAlone(SILENCE_GRACE_MS);
+  }
+
+  isLost(): boolean {
+    return this.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
   }
 }

@@ -12,9 +12,8 @@
  *   recent *former owner*.
  * - To *claim* a VIP is to start answering for it. To *adopt* a VIP is to claim it without a
  *   leader, which leaves no record in the log.
- * - A host is *silent* as soon as it misses probes. It is *gone* after 2.5 s, and is then skipped.
- *   It is *lost* after 3.5 s (peer.ts). A host that is *abandoned* stays out of the ring even if it
- *   answers again.
+ * - A host is skipped while it is *gone* (base/silence.ts). silent-states.ts says when a former
+ *   owner is *abandoned*, and so stays out of the ring for good.
  */
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
@@ -42,16 +41,13 @@ import type { HandoverTable } from '../../vip/responder.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 import { ringOf } from './ring.ts';
+import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 1_000;
 /** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
-/**
- * If a former owner gave its VIP up in a planned move and falls silent later, it may just be
- * paused. So it is abandoned only after this much silence. After about this time, Kubernetes gives
- * up on a node too.
- */
+/** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 /** The longest time between two heartbeats, in any timing profile. */
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
@@ -155,23 +151,10 @@ export class ConnectionHandover {
    */
   readonly #displaced = new Map<string, FormerOwner>();
   /**
-   * The records of the former owners that have been abandoned. Such a host has probably rebooted,
-   * and would drop the packets of its lost connections, so that their clients hang. Added by
-   * {@link #abandonLost}. A new record of the same host is a new object, and so starts afresh.
+   * The state of each record's host, from when this agent first sees the record. A record from
+   * before the agent's start counts as `released`. A new record of the same host starts afresh.
    */
-  readonly #abandoned = new WeakSet<FormerOwner>();
-  /**
-   * For each record of a former owner, whether that host lost the VIP by failing, and not in a
-   * planned move. Set when this agent first sees the record; a record from before the agent's start
-   * counts as a planned move.
-   *
-   * A host that failed is abandoned after 3.5 s of silence instead of 40 s, for as long as its
-   * record exists. So if it recovers and later pauses for a few seconds, its old connections are
-   * reset. That is accepted, because it looks the same as a host whose agent was killed and that
-   * reboots later. The rebooted host has lost its connections, and their clients would hang unless
-   * it is abandoned.
-   */
-  readonly #hasFailed = new WeakMap<FormerOwner, boolean>();
+  readonly #states = new WeakMap<FormerOwner, FormerState>();
   /** The cluster state, and the interfaces for each pool. {@link follow} sets both. */
   #state: ClusterState = emptyState;
   #places: PoolInterfaces;
@@ -210,8 +193,8 @@ export class ConnectionHandover {
     const { clock } = this.#deps;
     for (const owners of services?.formerOwners?.values() ?? []) {
       for (const former of owners) {
-        if (this.#hasFailed.has(former)) continue;
-        this.#hasFailed.set(former, !isFirst && isFailover(former, clock.wallNow()));
+        const hasFailed = !isFirst && isFailover(former, clock.wallNow());
+        if (!this.#states.has(former)) this.#states.set(former, hasFailed ? 'failed' : 'released');
       }
     }
   }
@@ -240,7 +223,9 @@ export class ConnectionHandover {
   }
 
   #addUnrecorded(address: string, id: NodeId): void {
-    this.#displaced.set(address, { id, releasedWallMs: this.#deps.clock.wallNow() });
+    const record = { id, releasedWallMs: this.#deps.clock.wallNow() };
+    this.#displaced.set(address, record);
+    this.#states.set(record, id === this.#deps.selfId ? 'adopted' : 'released');
     this.#update(address, true);
     this.#steer([address]);
   }
@@ -328,12 +313,17 @@ export class ConnectionHandover {
     }
   }
 
-  /** Whether this host has adopted the VIP, and has since abandoned the VIP's owner as dead. */
+  /** Whether this host has adopted the VIP, and has since found the VIP's owner dead. */
   #hasLostOwner(address: string): boolean {
     const { selfId, hasAdopted } = this.#deps;
     const record = this.#displaced.get(address);
     const isOwn = this.#state.services?.assignments.get(address)?.owner === selfId;
-    return record?.id === selfId && this.#abandoned.has(record) && !isOwn && hasAdopted(address);
+    return (
+      record !== undefined &&
+      this.#states.get(record) === 'owner-lost' &&
+      !isOwn &&
+      hasAdopted(address)
+    );
   }
 
   /** The records of the hosts that may still have connections to the VIP, the most recent first. */
@@ -345,9 +335,10 @@ export class ConnectionHandover {
     if (pool === undefined || spec.pools?.some((it) => it.name === pool && it.ecmp)) return [];
     const nowWallMs = this.#deps.clock.wallNow();
     const recorded = services?.formerOwners?.get(address) ?? [];
-    return this.#withUnrecorded(address, recorded).filter(
-      (former) => isRecent(former, nowWallMs) && !this.#abandoned.has(former),
-    );
+    return this.#withUnrecorded(address, recorded).filter((former) => {
+      const state = this.#states.get(former);
+      return isRecent(former, nowWallMs) && state !== 'abandoned' && state !== 'owner-lost';
+    });
   }
 
   /**
@@ -480,7 +471,7 @@ export class ConnectionHandover {
     }
     this.#resume(() => {
       this.#isProbing = false;
-      this.#abandonLost();
+      this.#advanceStates();
       // The state is the same, but records expire with time, and hosts may have been abandoned.
       this.follow(this.#state);
       this.#steer(this.#rings.keys(), true);
@@ -500,39 +491,26 @@ export class ConnectionHandover {
     );
   }
 
-  /**
-   * Abandons the former owners whose connections cannot have survived. If the VIP left a host
-   * because that host failed, the host is abandoned after 3.5 s of silence. After a planned move,
-   * it is abandoned only after `ABANDON_AFTER_MS` of silence.
-   */
-  #abandonLost(): void {
+  /** Applies what the probes have found to the states of all former owners. */
+  #advanceStates(): void {
     for (const [address, { link }] of this.#rings) {
       const table = this.#membersOn(link.name);
+      if (table === undefined) continue;
+      const owner = this.#state.services?.assignments.get(address)?.owner ?? '';
       for (const former of this.#formers(address)) {
-        // If this host has adopted the VIP, the list has a record of this host itself, made at the
-        // adoption. The host that may have died is then the VIP's owner, which has no record as a
-        // former owner yet. So if the owner stays silent, this host's own record is marked as
-        // abandoned instead, and `#hasLostOwner` reads that as "the owner is dead".
-        const owner = this.#state.services?.assignments.get(address)?.owner;
-        const isAdoption =
-          former.id === this.#deps.selfId && former === this.#displaced.get(address);
-        const id = isAdoption ? (owner ?? '') : former.id;
-        const hasFailed = isAdoption || this.#hasFailed.get(former) === true;
-        const isLost = hasFailed ? table?.isLost(id) : table?.isSilentAlone(id, ABANDON_AFTER_MS);
-        const isHung =
-          isAdoption && this.#isMissingSoleVoter(id) && table?.isHung(id, ABANDON_AFTER_MS);
-        if (isLost || isHung) this.#abandoned.add(former);
+        const state = this.#states.get(former) ?? 'released';
+        const id = state === 'adopted' ? owner : former.id;
+        const next = nextFormerState(state, (event) => this.#hasHappened(event, id, table));
+        this.#states.set(former, next);
       }
     }
   }
 
-  /**
-   * Whether the member is the only voter, and its agent is not heard. The leader normally ends the
-   * handover of a hung host. Without the only voter there is no leader, so this host must do it.
-   */
-  #isMissingSoleVoter(id: NodeId): boolean {
-    const isSole = this.#state.members.filter(votes).every((it) => it.id === id);
-    return isSole && this.#deps.isCutOff?.() === true;
+  #hasHappened(event: FormerEvent, id: NodeId, table: LinkMembers): boolean {
+    if (event === 'lost') return table.isLost(id);
+    if (event === 'expired') return table.isSilentAlone(id, ABANDON_AFTER_MS);
+    const isSoleVoter = this.#state.members.filter(votes).every((it) => it.id === id);
+    return isSoleVoter && this.#deps.isCutOff?.() === true && table.isHung(id, ABANDON_AFTER_MS);
   }
 
   #membersOn(name: string): LinkMembers | undefined {

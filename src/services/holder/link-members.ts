@@ -1,9 +1,8 @@
 /**
  * Finds out, without the leader, which other members are alive on one link, and at which MAC.
  * Spreading, connection handover and the adoption of VIPs without a quorum all share this table, so
- * that no member is probed three times over. peer.ts has the record of one member, and defines
- * *silent*, *gone*, *lost* and *stalled*. member-probes.ts keeps the records up to date. See
- * docs/design/probes.md.
+ * that no member is probed three times over. peer.ts has the record of one member, and
+ * member-probes.ts keeps the records up to date. See docs/design/probes.md.
  */
 import type { Millis } from '../../base/clock.ts';
 import { portOf } from '../../base/ip.ts';
@@ -106,7 +105,7 @@ export class LinkMembers {
   }
 
   isLost(id: NodeId): boolean {
-    return this.#recent(id)?.isLost() === true;
+    return this.#recent(id)?.silence.isLost() === true;
   }
 
   /**
@@ -179,10 +178,7 @@ export class LinkMembers {
     }
   }
 
-  /**
-   * Whether the member may still be rebooting: its host had stopped answering for seconds, and its
-   * agent has sent no beacon since. See {@link Peer.mayBeBooting}.
-   */
+  /** Whether the member may still be rebooting, and so should get no new connections. */
   mayBeBooting(id: NodeId): boolean {
     return this.#peers.get(id)?.mayBeBooting === true;
   }

@@ -101,7 +101,7 @@ export class MemberProbes {
     const quiet = peers.filter((peer) => !isActive(peer));
     if (quiet.length === 0 && !isGreetingDue) return;
     const all = this.#peers.all();
-    // A *lost* member, one that has been silent for 3.5 s, is normally probed only now and then.
+    // A *lost* member (base/silence.ts) is normally probed only now and then.
     // But if all members are silent, this host may be the one that is cut off, so it probes all of
     // them in every round. Otherwise, when the partition ends, beacons would show at once that the
     // link works. A live member whose agent is stopped sends no beacon, and would count as dead
@@ -111,7 +111,7 @@ export class MemberProbes {
     const due = quiet.filter((peer) =>
       peer.probedAt === NEVER
         ? contacts-- > 0
-        : areAllSilent || !peer.isLost() || now >= peer.nextRequestAt,
+        : areAllSilent || !peer.silence.isLost() || now >= peer.nextRequestAt,
     );
     const [next] = peers.filter(isActive).sort((a, b) => a.probedAt - b.probedAt);
     const greeted = isGreetingDue ? next : undefined;
@@ -119,14 +119,14 @@ export class MemberProbes {
     const unanswered = await this.#ping(greeted === undefined ? due : [...due, greeted]);
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
-      const [wasGone, wasLost] = [peer.silence.isGone(), peer.isLost()];
+      const [wasGone, wasLost] = [peer.silence.isGone(), peer.silence.isLost()];
       // A missed ping counts as silence if the member usually answers pings. It also counts if the
       // member has never been heard, because the requests alone are too far apart to time a
       // silence.
       if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
       // If this missed ping has just made the silence long enough for the member's connections to
       // be given up, the member gets a last chance to answer an ARP or NDP request.
-      if ((peer.silence.isGone() && !wasGone) || (peer.isLost() && !wasLost)) return true;
+      if ((peer.silence.isGone() && !wasGone) || (peer.silence.isLost() && !wasLost)) return true;
       // One missed ping needs no request. Several do, because a firewall may have begun to drop
       // pings.
       if (peer.answers === 'ping' && !peer.isSilent(SILENT_MS)) return false;

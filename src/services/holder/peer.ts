@@ -6,24 +6,15 @@
  * times a second, on links with a spread VIP. A reply to a ping, or to an ARP or NDP *request*,
  * comes from the member's kernel, and says nothing about its agent or its pods.
  *
- * Suppose that n2 loses power, and that its probes go unanswered from the time 0:
- *
- * - From 0.1 s, n2 is *silent*. It gets no new connections, but its open connections wait.
- * - From 2.5 s, n2 is *gone*, and its connections are reset.
- * - From 3.5 s, n2 is *lost*. No reply can still be on its way, so this host stops expecting n2's
- *   connections to survive, even if n2 answers again.
- *
- * If this host hears nobody at all, the network may have *stalled*. A member is then gone only much
- * later, and is never lost; see base/silence.ts.
- *
- * In a *connection handover*, a VIP's new holder forwards older connections to the previous holder,
- * and probes that member for as long as it does so.
+ * base/silence.ts defines when a member is *silent*, *gone* or *lost*. silent-states.ts has the
+ * states in which such a silence leaves the member.
  */
 import type { Millis } from '../../base/clock.ts';
 import { LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import type { HangWatch } from './hang-watch.ts';
+import { nextPeerState, type PeerEvent, type PeerState } from './silent-states.ts';
 
 /**
  * A member is silent once its unanswered probes span this time, which takes two rounds of probes.
@@ -58,8 +49,6 @@ export const NEVER: Millis = -1e15;
 /**
  * Invariants:
  *
- * - `mayBeBooting` and `hasFailed` are set only if a beacon has been heard, because only a beacon
- *   clears them promptly.
  * - A member that is lost is also gone, and a member that is gone is also silent.
  * - After any sign of life, the member is no longer silent, gone or lost.
  */
@@ -84,19 +73,6 @@ export class Peer {
    */
   answers: 'ping' | 'request' | null = null;
   /**
-   * A rebooting host answers pings long before it can serve, so it gets no new connections while
-   * this is set. Set when the host is gone while other members answer. Cleared by a beacon, and
-   * by {@link endBoot}.
-   */
-  mayBeBooting = false;
-  /**
-   * Whether the member's whole host seems to have failed, as in a power cut: its beacons and its
-   * replies ended together, and it was then lost. While this is set, packets of its old connections
-   * get a reset, even if its kernel answers again. It is cleared like `mayBeBooting`. So it is not
-   * set if the agent had stopped before the host fell silent, because no beacon might follow.
-   */
-  hasFailed = false;
-  /**
    * Probes the agent's TCP port, to tell a hung host from a stopped agent. Created when a caller
    * first suspects a hang, and discarded when a beacon shows that the agent runs. Each waiting
    * time has its own watch, so that one caller's probes do not shorten another caller's wait.
@@ -117,10 +93,26 @@ export class Peer {
   nextRequestAt = NEVER;
   /** For each of the member's MACs, the kernel's count of its beacons at the last reading. */
   readonly beacons = new Map<string, number>();
+  #state: PeerState = 'unannounced';
+  /** When the state gets the event `timeout`. Each long silence postpones it. */
   #bootEndsAt = NEVER;
 
   constructor(member: Member) {
     this.member = member;
+  }
+
+  /** Whether the member gets no new connections, even if it answers. */
+  get mayBeBooting(): boolean {
+    return this.#state === 'booting' || this.#state === 'failed';
+  }
+
+  /** Whether the member's open connections are reset, even if it answers. */
+  get hasFailed(): boolean {
+    return this.#state === 'cut-off' || this.#state === 'failed';
+  }
+
+  #apply(event: PeerEvent): void {
+    this.#state = nextPeerState(this.#state, event);
   }
 
   /** Records any sign of life. */
@@ -139,8 +131,7 @@ export class Peer {
     this.mac = mac;
     this.beaconAt = now;
     this.nextRequestAt = NEVER;
-    this.mayBeBooting = false;
-    this.hasFailed = false;
+    this.#apply('beacon');
     this.hangs.clear();
   }
 
@@ -154,18 +145,16 @@ export class Peer {
   miss(now: Millis, mayBeStalled: boolean, areAllSilent: () => boolean): void {
     this.mac ??= null;
     this.silence.miss(now, mayBeStalled);
-    this.hasFailed ||=
-      this.isLost() && this.beaconAt > Math.max(NEVER, this.heardAt - LATE_REPLY_MS);
-    if (this.beaconAt > NEVER && this.silence.isGone() && !areAllSilent()) this.mayBeBooting = true;
+    const endedTogether = this.beaconAt > this.heardAt - LATE_REPLY_MS;
+    if (this.silence.isLost() && endedTogether) this.#apply('lost');
+    if (this.silence.isGone() && !areAllSilent()) this.#apply('gone');
     if (this.isSilent(SILENCE_GRACE_MS)) this.#bootEndsAt = now + BOOT_MS;
   }
 
   /** Call in each round. Without a grant, this host learns of no lost pod, so it keeps waiting. */
   endBoot(now: Millis, lacksGrant: boolean): void {
     if (lacksGrant) this.#bootEndsAt = now + BOOT_MS;
-    if (now < this.#bootEndsAt) return;
-    this.mayBeBooting = false;
-    this.hasFailed = false;
+    if (now >= this.#bootEndsAt) this.#apply('timeout');
   }
 
   /**
@@ -188,14 +177,9 @@ export class Peer {
     return this.silence.hasLasted(forMs);
   }
 
-  /** Whether the member has been silent for 3.5 s, not counting any stall of the network. */
-  isLost(): boolean {
-    return this.silence.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
-  }
-
   /** Whether this record is too old to be used, because the member has not been probed lately. */
   isForgotten(now: Millis): boolean {
     const isOfRing = this.beacons.size === 0;
-    return now - this.usedAt > (isOfRing && this.isLost() ? FORGET_LOST_MS : FORGET_MS);
+    return now - this.usedAt > (isOfRing && this.silence.isLost() ? FORGET_LOST_MS : FORGET_MS);
   }
 }

@@ -14,7 +14,7 @@ const MAC = '02:00:00:00:01:02';
 const newPeer = (): Peer => new Peer({ macs: [MAC] } as unknown as Member);
 
 function verdictsOf(peer: Peer): readonly boolean[] {
-  return [peer.isSilent(SILENT_MS), peer.silence.isGone(), peer.isLost()];
+  return [peer.isSilent(SILENT_MS), peer.silence.isGone(), peer.silence.isLost()];
 }
 
 test('a host that loses power is silent, gone, lost, and may be booting until its beacon', () => {
