@@ -13,7 +13,7 @@
  * The *grantor* (grantor.ts) owns the ledger, and runs a *placement*, which decides on moves of
  * VIPs, whenever the ledger shows a change.
  */
-import { AGENT_ABSENCE_MS, SILENCE_GRACE_MS } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS } from '../../base/silence.ts';
 import type { Grant, GrantRequest, PoolRank, ProxyReport, VipReport } from '../../raft/message.ts';
 import type { Index, Millis, NodeId } from '../../raft/types.ts';
 import type { Assignment, ForwardingFault } from '../state/services.ts';
@@ -34,6 +34,8 @@ export const STEADY_AFTER_MS: Millis = 30_000;
  * VIPs for longer is not stopping, but has some other problem.
  */
 const STOPPING_MS: Millis = 10_000;
+/** How long a member that is still connecting to the leader has for its first report. */
+const CONNECTING_MS: Millis = 2_500;
 
 /** What the ledger knows about one member. Fields without a comment copy its last report. */
 interface Account {
@@ -129,7 +131,7 @@ export class GrantLedger {
   awaitReport(id: NodeId, now: Millis): void {
     const account = this.#account(id);
     if (account.liveSince === null)
-      account.liveUntil = Math.max(account.liveUntil, now + SILENCE_GRACE_MS);
+      account.liveUntil = Math.max(account.liveUntil, now + CONNECTING_MS);
   }
 
   /** Records a member's report. Returns whether anything has changed that could move a VIP. */

@@ -12,7 +12,6 @@
  * when n2's route has stopped working or n2 stays away, and n1 loses the VIP as soon as a regular
  * member announces it.
  */
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import type { Millis, NodeId, RouteRank } from '../../raft/types.ts';
 import { bestRank, isNoWorse, rankSubject, UNROUTED } from '../route-rank.ts';
 import { isSentTo, RESTART_MS } from '../spec/graceful-restart.ts';
@@ -26,11 +25,10 @@ import { gracefulPoolsOf, isRankedPool, nextHopRule, poolsKeptInRestart } from '
 import type { Host } from './host.ts';
 
 /**
- * How long the leader waits for a silent member before a stand-in takes over. A pause of up to
- * `SILENCE_GRACE_MS` must change no route. After such a pause, TCP's backoff can delay the member's
- * next report by as long again.
+ * How long the leader waits for a silent member before a stand-in takes over. A short pause then
+ * changes no route, even if TCP's backoff delays the member's next report.
  */
-export const RETURN_MS: Millis = 2 * SILENCE_GRACE_MS;
+export const RETURN_MS: Millis = 5_000;
 /**
  * BFD is the protocol by which a router quickly detects a dead BGP peer. It counts as fast if it
  * does so within this time. The router has then already dropped a dead node's route by the time the

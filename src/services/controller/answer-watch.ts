@@ -6,7 +6,6 @@
  */
 import { type Millis, sleep } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import {
   type Answer,
   type Answered,
@@ -16,6 +15,8 @@ import {
 import { type NodeHost, NodeMacs, type NodeMacsDeps } from './node-macs.ts';
 
 const PAUSE_MS: Millis = 400;
+/** An address counts as silent once its unanswered probes span this time. */
+const SILENT_AFTER_MS: Millis = 2_500;
 /** All addresses are probed this often, or less often if there are many. */
 const SWEEP_MS: Millis = 5_000;
 const SWEEP_PER_ADDRESS_MS: Millis = 50;
@@ -141,7 +142,7 @@ export class AnswerWatch {
       if (replies[at] === 'silent') {
         const { count = 0, from = startedAt } = watched.missed ?? {};
         watched.missed = { count: count + 1, from, to: endedAt };
-        if (startedAt - from >= SILENCE_GRACE_MS) watched.answer = 'silent';
+        if (startedAt - from >= SILENT_AFTER_MS) watched.answer = 'silent';
       } else {
         watched.missed = null;
         watched.answer = replies[at] ?? 'unknown';

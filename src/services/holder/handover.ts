@@ -18,7 +18,6 @@
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { startSlices } from '../../base/slices.ts';
 import {
   type FormerOwner,
@@ -40,7 +39,7 @@ import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
-import { ringOf } from './ring.ts';
+import { ROUTER_LAG_MS, ringOf } from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
@@ -127,7 +126,7 @@ export async function untilAnsweredElsewhere(
   }
   // A router can miss the new holder's first announcements, or apply them late, and meanwhile still
   // sends to this host. If no VIP got any answer, the rounds above have already taken long enough.
-  if (waiting.length < vips.length) await sleep(clock, SILENCE_GRACE_MS);
+  if (waiting.length < vips.length) await sleep(clock, ROUTER_LAG_MS);
 }
 
 /**

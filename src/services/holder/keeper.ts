@@ -18,7 +18,6 @@
  */
 import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import type { Logger } from '../../base/log.ts';
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { type Allocation, DEFAULT_GRANT_MS } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import { AGENT_MARGIN_MS } from '../../cluster/timing/timing.ts';
@@ -43,6 +42,7 @@ import type { PoolInterfaces } from './pool-interfaces.ts';
 
 const TICK_MS: Millis = 250;
 const ANNOUNCE_EVERY_MS: Millis = 1_000;
+const PROBE_ONLY_MS: Millis = 2_500;
 
 /** Carries out the keeper's decisions in the kernel; see service-vips.ts. */
 export interface KeeperTarget {
@@ -334,7 +334,7 @@ export class Keeper {
     // are unknown and would be reset. So just after the grant's end, the host sends a probe
     // instead, which changes no client's ARP cache.
     const { grantDeadline } = this.#grant;
-    const mayHaveMoved = now >= grantDeadline && now < grantDeadline + SILENCE_GRACE_MS;
+    const mayHaveMoved = now >= grantDeadline && now < grantDeadline + PROBE_ONLY_MS;
     for (const address of this.#unannounced.splice(0, BATCH_SIZE)) {
       this.#deps.target.withVips((vips) => {
         if (mayHaveMoved && vips.stateOf(address)?.basis === 'kept') this.#probe(address);

@@ -8,7 +8,10 @@
  * n4. So n4 puts itself first: n4, n3, n2, n1.
  */
 import { MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
-import type { NodeId } from '../../raft/types.ts';
+import type { Millis, NodeId } from '../../raft/types.ts';
+
+/** For this long after a move, a router may still send the VIP's packets to the previous holder. */
+export const ROUTER_LAG_MS: Millis = 2_500;
 
 export interface RingFacts {
   readonly selfId: NodeId;

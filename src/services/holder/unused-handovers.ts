@@ -13,12 +13,12 @@
  * looks the same as a client that is still sending to a terminating pod.
  */
 import type { Clock, Millis } from '../../base/clock.ts';
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { type FormerOwner, isRecent } from '../../cluster/state/former-owners.ts';
 import { noServices, type ServiceState } from '../../cluster/state/services.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
+import { ROUTER_LAG_MS } from './ring.ts';
 
 /** The longest time between two checks of conntrack. */
 const MAX_PAUSE_MS: Millis = 60_000;
@@ -91,7 +91,7 @@ export class UnusedHandovers {
       const known = before.get(address);
       const isKnown = known?.record === record;
       this.#candidates.set(address, isKnown ? known : { record, since, isUnused: false });
-      if (!isKnown) this.#checkAt = Math.min(this.#checkAt, since + SILENCE_GRACE_MS);
+      if (!isKnown) this.#checkAt = Math.min(this.#checkAt, since + ROUTER_LAG_MS);
     }
   }
 
@@ -122,10 +122,10 @@ export class UnusedHandovers {
     for (const [address, candidate] of this.#candidates) {
       const ageMs = now - candidate.since;
       if (!isRecent(candidate.record, this.#clock.wallNow())) this.#candidates.delete(address);
-      pauseMs = Math.min(pauseMs, ageMs < SILENCE_GRACE_MS ? SILENCE_GRACE_MS - ageMs : ageMs);
+      pauseMs = Math.min(pauseMs, ageMs < ROUTER_LAG_MS ? ROUTER_LAG_MS - ageMs : ageMs);
       // Do not check a VIP that has only just moved. A router that has not learned of the move may
       // still send new connections here, and those will need the handover.
-      if (ageMs < SILENCE_GRACE_MS) continue;
+      if (ageMs < ROUTER_LAG_MS) continue;
       void table.hasConnections(address).then(
         (isOpen) => {
           candidate.isUnused = !isOpen;
