@@ -13,7 +13,7 @@ import type { AgentConfig } from '../config/agent-config.ts';
 import { writeAgentConfig } from '../config/agent-file.ts';
 import { formatEndpoint } from '../config/endpoint.ts';
 import { unusedMark } from '../config/paths.ts';
-import { lockNamespace } from '../linux/process/netns-lock.ts';
+import { isNamespaceLocked, lockNamespace } from '../linux/process/netns-lock.ts';
 import { deriveBootstrapKey, storeBootstrapKey } from '../pki/bootstrap-key.ts';
 import { Bootstrap } from '../prepare/bootstrap.ts';
 import { hostLinks } from '../prepare/host.ts';
@@ -42,6 +42,8 @@ import type { PodSettings } from './settings.ts';
 
 const RETRY_MS = 1_000;
 const REJOIN_MS = 5_000;
+/** How long another agent on this host may take to restart, before a speaker takes its place. */
+const RESTART_MS = 30_000;
 /**
  * A host that is already a member waits no longer than this for the Kubernetes API at its start.
  */
@@ -55,6 +57,7 @@ export class PodStart {
   readonly #election: FounderElection;
   #attempts = 0;
   #wipes = 0;
+  #sawOtherAgentAt = -Infinity;
 
   /** @param request its `settings` field replaces the settings in an existing `agent.yaml` */
   constructor(request: InitRequest, settings: PodSettings, deps: Deps) {
@@ -204,9 +207,19 @@ export class PodStart {
     const { token, caHash } = invitation;
     const request = { ...this.#request, token, caHash, peer, advertise: null, replace: null };
     // An agent may also be installed on the host itself, with the same member name as this pod. The
-    // join below would replace that agent's member. A running agent holds this lock, so taking the
-    // lock first makes the pod fail instead.
-    using _lock = await lockNamespace();
+    // join below would replace that agent's member. A running agent holds the namespace's lock. The
+    // pod only looks at the lock, because holding it would keep that agent from restarting.
+    const now = this.#deps.clock.now();
+    if (await isNamespaceLocked()) this.#sawOtherAgentAt = now;
+    if (now - this.#sawOtherAgentAt < RESTART_MS) {
+      throw new OperatingError({
+        code: 'agent-running',
+        message: 'this node runs another agent, so it needs no speaker',
+        hint:
+          'for a voter, repeat `holdfast kubernetes add-speakers`; otherwise leave the node out ' +
+          'with the value speakers.nodeSelector',
+      });
+    }
     await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps);
   }
 }

@@ -26,7 +26,7 @@ export interface Competitor extends Scope {
   readonly evidence: string;
 }
 
-const serviceLb = { name: 'ServiceLB', loadBalancerClass: '', isDefault: true } as const;
+export const serviceLb = { name: 'ServiceLB', loadBalancerClass: '', isDefault: true } as const;
 const serviceLbLabel = /^svccontroller\.(?:k3s|rke2)\.cattle\.io\/svcname$/;
 const metalLbImage = /(?:^|\/)metallb[/-](?:.*[/-])?controller(?:[:@]|$)/;
 const takeOver = 'to take over its addresses, use `holdfast migrate`';

@@ -5,7 +5,7 @@
 
 import type { V1DaemonSet, V1Namespace, V1Secret } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
-import { count } from '../../base/words.ts';
+import { abridged, count } from '../../base/words.ts';
 import { type Context, type ExitCode, print, withBusyAgent } from '../../cli-common/context.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue } from '../../cli-common/values.ts';
@@ -44,6 +44,7 @@ import {
   waitingReason,
 } from './speaker-objects.ts';
 import { changedValues, isWiping } from './speaker-values.ts';
+import { unlabeledVoterNodes } from './survey.ts';
 
 export interface SpeakerOptions extends SpeakerPlace {
   readonly image?: string;
@@ -102,6 +103,12 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
       const first = await namespaceObjects(api, namespace, options.yes === true);
       const before = [...first, ...renewalGrant(secret)];
       const after = render(installation({}).speakers, { namespace, values }) as AccountObject[];
+      const { members } = await agent.status({ linearizable: true });
+      const packaged = await unlabeledVoterNodes(api, members, values.voters.nodeLabel);
+      if (packaged.length > 0) {
+        context.terminal.err(`note: no speaker for ${abridged(packaged)}: a member runs there\n`);
+        for (const object of after) avoidNodes(object as V1DaemonSet, packaged);
+      }
       const invitation = await planInvitation(context, api, agent, secret);
       const changes = await objectChanges(api, 'APPLY', [...before, ...after]);
       if (invitation.validUntil === null) changes.push(`~ Secret ${namespace}/${secret.name}`);
@@ -139,6 +146,18 @@ export async function addSpeakers(context: Context, options: SpeakerOptions): Pr
           : `${refusalHint}; Kubernetes retries with a growing delay`,
     });
   });
+}
+
+/** Kubernetes allows only one name in each requirement. Objects without pods stay as they are. */
+function avoidNodes({ spec }: V1DaemonSet, names: readonly string[]): void {
+  const { nodeAffinity } = spec?.template.spec?.affinity ?? {};
+  const required = nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
+  for (const term of required?.nodeSelectorTerms ?? [])
+    term.matchFields = names.map((it) => ({
+      key: 'metadata.name',
+      operator: 'NotIn',
+      values: [it],
+    }));
 }
 
 function beingRemoved(): OperatingError {

@@ -1,5 +1,6 @@
 /** What `kubernetes connect` learns about a cluster first: its Nodes, and other load balancers. */
 
+import { readFile } from 'node:fs/promises';
 import type { KubernetesObject, V1Node } from '@kubernetes/client-node';
 import { manualPath } from '../../base/manual.ts';
 import { abridged, count } from '../../base/words.ts';
@@ -16,6 +17,7 @@ import {
   competitorInPod,
   competitorOnNode,
   lbIpamCompetitors,
+  serviceLb,
 } from './competitors.ts';
 
 export interface Survey {
@@ -35,9 +37,30 @@ export function surveyCluster(kubeconfig: string): Promise<Survey> {
       competitors: [
         ...nodes.flatMap(([, found]) => found ?? []),
         ...inPods,
+        ...(nodes.some(([node]) => 'runsServiceLb' in node) ? [] : await agentlessServiceLb(api)),
         ...(await lbIpam(api)),
       ],
     };
+  });
+}
+
+/**
+ * Servers that run with `--disable-agent` have no Nodes, whose arguments would show ServiceLB. But
+ * ServiceLB creates a ServiceAccount when it starts. That stays after ServiceLB is disabled, so it
+ * does not count if this host is a server whose generated settings have ServiceLB off.
+ */
+async function agentlessServiceLb(api: Api): Promise<Competitor[]> {
+  for (const name of ['k3s', 'rke2']) {
+    const path = `/var/lib/rancher/${name}/server/etc/cloud-config.yaml`;
+    if ((await readFile(path, 'utf8').catch(() => '')).includes('"lbEnabled":false')) return [];
+  }
+  return listIfAllowed(api, {
+    path: '/api/v1/serviceaccounts',
+    query: { fieldSelector: 'metadata.name=svclb' },
+    summarize: ({ metadata }: KubernetesObject) => ({
+      ...serviceLb,
+      evidence: `the ServiceAccount ${metadata?.namespace}/svclb; delete it if ServiceLB is off`,
+    }),
   });
 }
 
@@ -87,12 +110,36 @@ export interface SpeakerNeed {
   readonly nodes: readonly string[];
 }
 
-export function speakerNeed(
-  members: readonly Pick<MemberStatus, 'id' | 'name' | 'address' | 'role'>[],
-  nodes: readonly KubeNode[],
-): SpeakerNeed {
+type Member = Pick<MemberStatus, 'id' | 'name' | 'address' | 'role'>;
+
+function topologyOf(members: readonly Member[], nodes: readonly KubeNode[]): Topology {
   const hosts = members.map((it) => ({ ...it, address: hostOf(it.address), isBackend: false }));
-  const topology = new Topology(hosts, nodes, []);
+  return new Topology(hosts, nodes, []);
+}
+
+/**
+ * The Nodes that run a voter, learner or witness, but lack the label that keeps speakers away. An
+ * etcd-only server of k3s or RKE2 is an example.
+ *
+ * @param label KEY or KEY=VALUE
+ */
+export async function unlabeledVoterNodes(
+  api: Api,
+  members: readonly Member[],
+  label: string,
+): Promise<string[]> {
+  const nodes = await listIfAllowed(api, { path: '/api/v1/nodes', summarize: summarizeNode });
+  const topology = topologyOf(members, nodes);
+  const taken = members.map(({ name, role }) => role !== 'speaker' && topology.nodeOf(name));
+  const [key = '', value] = label.split('=');
+  return nodes
+    .filter(({ labels = {} }) => (value ? labels[key] !== value : !(key in labels)))
+    .flatMap(({ name }) => (taken.includes(name) ? name : []))
+    .sort();
+}
+
+export function speakerNeed(members: readonly Member[], nodes: readonly KubeNode[]): SpeakerNeed {
+  const topology = topologyOf(members, nodes);
   const taken = new Set(members.map(({ name }) => topology.nodeOf(name)));
   const bare = nodes
     .filter(({ labels }) => labels?.['kubernetes.io/os'] !== 'windows')
