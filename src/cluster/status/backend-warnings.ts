@@ -2,7 +2,7 @@
 
 import { deniedHere } from '../../base/tcp-probe.ts';
 import { abridged } from '../../base/words.ts';
-import { startsWithKubernetes } from '../distributions.ts';
+import { distributionOf, startsWithKubernetes } from '../distributions.ts';
 import type { Detection } from '../findings/finding.ts';
 import { isKubernetesApi } from '../spec/defaults.ts';
 import { isAnonymousCheck, unbalancedNames } from '../spec/frontend-options.ts';
@@ -114,10 +114,14 @@ function blindCheck(frontend: LocalFrontend, spec: Spec): Detection[] {
 /** Adds the likely cause to a remedy, if the health check's failure points to a wrong setting. */
 function withCauses(
   remedy: string,
-  { reason }: LocalBackend,
+  { name, reason }: LocalBackend,
   frontend: LocalFrontend,
   spec: Spec,
 ): string {
+  // An etcd-only server of RKE2 refuses connections to the API's port, just as a stopped one does.
+  const isRke2 = distributionOf(spec).name === 'rke2' && startsWithKubernetes(frontend);
+  if (isRke2 && reason.includes('connect refused'))
+    return `${remedy}; if it is an etcd-only server, run \`holdfast backend drain ${name}\``;
   const cause = caRemedy(reason) ?? proxyHeaderRemedy(reason, frontend, spec);
   return cause === null ? remedy : `${remedy}; ${cause}`;
 }
@@ -142,6 +146,8 @@ function remedyFor(backend: LocalBackend): string {
   const { address, state, failingChecks = [], unauthorized, badCertificate } = backend;
   if (badCertificate === true || caRemedy(backend.reason) !== null)
     return `replace the certificate on ${address}`;
+  if (backend.reason.includes('apiserver disabled'))
+    return `run \`holdfast backend drain ${backend.name}\`, because it is an etcd-only server`;
   if (unauthorized === true) return 'run `holdfast kubernetes connect` if this lasts';
   if (failingChecks.includes('shutdown')) return 'wait for it to restart';
   if (failingChecks.some((name) => name.startsWith('etcd'))) return `check the etcd of ${address}`;

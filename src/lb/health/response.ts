@@ -47,6 +47,9 @@ export function judgeBody(
     const reason = `${judgment.reason}, failing: ${failingChecks.join(', ')}`;
     return { healthy: false, failingChecks, reason };
   }
+  // An etcd-only server of k3s listens on the API's port, and gives this as its Status message.
+  if (!judgment.healthy && body.includes('"apiserver disabled"'))
+    return { ...judgment, reason: `${judgment.reason}, apiserver disabled` };
   if (!withoutEtcd || !excludedEtcd(body)) return judgment;
   return { healthy: false, failingChecks: ['etcd'], reason: 'timed out, failing: etcd' };
 }
