@@ -111,6 +111,10 @@ export interface ServiceDescription {
   readonly readyNodes?: readonly string[];
   /** The nodes in `readyNodes` that run no member. */
   readonly nonMemberNodes?: readonly string[];
+  /** The Nodes that are not ready, and have one of its endpoints that are not ready either. */
+  readonly downNodes?: readonly string[];
+  /** On k3s and RKE2, the units that a hint names in place of the kubelet. */
+  readonly units?: string | undefined;
   /** The member whose node has all of its ready endpoints. */
   readonly soleMember?: NodeId | undefined;
   /** Absent unless the Service asks that its pods connect out from its VIP. */

@@ -122,8 +122,9 @@ function quorumChecks({ pools }: ServicesStatus): readonly Check[] {
 function forwardingChecks(services: ServicesStatus, self: string): readonly Check[] {
   const name = 'service-forwarding';
   const hint =
-    `check the kubelet, ${proxyName(services.serviceProxy)}, CNI and VLAN of that node; if you ` +
-    'have replaced the service proxy, run `holdfast kubernetes set` to detect that';
+    `check the kubelet, ${proxyName(services.serviceProxy)}, CNI and VLAN of that node, or ` +
+    'its unit of k3s or RKE2; if you have replaced the service proxy, run ' +
+    '`holdfast kubernetes set` to detect that';
   const dropped = services.vips.find(({ state }) => state === 'not-forwarded');
   if (dropped !== undefined) {
     return [fail(name, `Service VIP ${dropped.address} is not forwarded: ${dropped.reason}`, hint)];

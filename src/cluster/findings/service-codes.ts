@@ -4,7 +4,8 @@ import { tooManyPortsRemedy } from './service-texts.ts';
 
 const checkService = anywhere('run `holdfast service check`');
 const checkNode = anywhere(
-  'check the kubelet, service proxy (kube-proxy or Cilium) and CNI of that node',
+  'check the kubelet, service proxy (kube-proxy or Cilium) and CNI of that node; on k3s and ' +
+    'RKE2, check its unit k3s, k3s-agent, rke2-server or rke2-agent',
 );
 
 export const serviceCodes = {

@@ -15,9 +15,9 @@ export function describeServices(
   problems: readonly ServiceProblem[],
   members: readonly MemberHost[],
 ): ServiceDescription[] {
-  const ready = withEnvoyServices(services, [...slices]).slices.filter(
-    (it) => it.readyNodes.length > 0 || it.hasExternal,
-  );
+  const all = withEnvoyServices(services, [...slices]).slices;
+  const ready = all.filter((it) => it.readyNodes.length > 0 || it.hasExternal);
+  const down = nodes.filter(({ isNotReady }) => isNotReady).map((node) => node.name);
   const topology = new Topology(members, nodes, ready);
   const soleMemberOf = (names: readonly string[]): string | undefined =>
     names.length === 1 ? topology.idsOn(names)[0] : undefined;
@@ -32,6 +32,10 @@ export function describeServices(
       problem: problems.find(({ service }) => service === key) ?? null,
       readyNodes: topology.readyNodesOf(key),
       nonMemberNodes: topology.readyNodesOf(key).filter((node) => !topology.runsMember(node)),
+      downNodes: down.filter((node) =>
+        all.some((it) => it.service === key && it.unreadyNodes?.includes(node)),
+      ),
+      units: nodes.find(({ units }) => units)?.units,
       soleMember: soleMemberOf(topology.readyNodesOf(key)),
       readyTypes: [
         ...new Set(ready.filter(({ service }) => service === key).map((it) => it.addressType)),

@@ -23,6 +23,12 @@ export function runsServiceLb({ metadata }: V1Node): boolean | undefined {
   return /"RKE2_ENABLE_SERVICELB":"[1tT]/.test(annotations['rke2.io/node-env'] ?? '');
 }
 
+/** On k3s and RKE2, the systemd units that run the kubelet, which has no unit of its own there. */
+export function unitsOf({ metadata }: V1Node): string | undefined {
+  if (metadata?.annotations?.['k3s.io/node-args']) return 'k3s or k3s-agent';
+  return metadata?.annotations?.['rke2.io/node-args'] && 'rke2-server or rke2-agent';
+}
+
 function wordsOf(json = '[]'): string[] {
   const words = parseJson(json);
   return Array.isArray(words) ? words.map(String) : [];

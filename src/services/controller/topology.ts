@@ -8,7 +8,7 @@ import type { AmbiguousMember } from '../../cluster/kubernetes.ts';
 import { type LabelSelector, type Labels, matchesAny } from '../../cluster/spec/label-selector.ts';
 import type { NodePreference } from '../../cluster/spec/pool-selection.ts';
 import type { DiscoveredServer, Discovery } from '../../cluster/state/kubernetes.ts';
-import { runsServiceLb } from './node-args.ts';
+import { runsServiceLb, unitsOf } from './node-args.ts';
 import { matchNodes } from './node-matching.ts';
 import type { MemberHost } from './protocol.ts';
 import { trimSlice } from './trim.ts';
@@ -54,6 +54,8 @@ export interface KubeNode {
    * one of those.
    */
   readonly runsServiceLb?: boolean;
+  /** See {@link unitsOf}. */
+  readonly units?: string;
   /** Cilium has run on it. */
   readonly hasCilium?: true;
   /** Its kubelet reports a machine ID, which a virtual kubelet does not. */
@@ -68,6 +70,8 @@ export interface Slice {
   readonly addressType: string;
   /** The node of each ready endpoint. */
   readonly readyNodes: readonly string[];
+  /** The node of each endpoint that is not ready; absent if there is none. */
+  readonly unreadyNodes?: readonly string[];
   /** A ready endpoint is on no node, such as a server outside the cluster. */
   readonly hasExternal?: true;
   /** Nodes with a terminating endpoint that still serves. */
@@ -83,6 +87,7 @@ export interface Slice {
 export function summarizeNode(node: V1Node): KubeNode {
   const { metadata, spec, status } = node;
   const serviceLb = runsServiceLb(node);
+  const units = unitsOf(node);
   const labels = metadata?.labels ?? {};
   const ofType = (wanted: string): string | undefined =>
     status?.addresses?.find(({ type }) => type === wanted)?.address;
@@ -107,6 +112,7 @@ export function summarizeNode(node: V1Node): KubeNode {
     isExcluded:
       'node.kubernetes.io/exclude-from-external-load-balancers' in labels || isBeingRemoved,
     ...(serviceLb !== undefined && { runsServiceLb: serviceLb }),
+    ...(units && { units }),
     ...(status?.conditions?.some(({ reason }) => reason === 'CiliumIsUp') && { hasCilium: true }),
     ...(status?.nodeInfo?.machineID && { hasMachineId: true }),
     isCordoned: spec?.unschedulable === true || isBeingRemoved,
@@ -136,6 +142,7 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
   const ready = endpoints.filter(({ conditions }) => conditions?.ready !== false);
   const nodesOf = (some: typeof endpoints): string[] =>
     some.flatMap(({ nodeName }) => nodeName ?? []).sort();
+  const unreadyNodes = nodesOf(endpoints.filter(({ conditions }) => conditions?.ready === false));
   // Backends of the control-plane VIP are discovered only from the slice that the API servers
   // maintain themselves. Any other slice of the `kubernetes` Service is ignored for that purpose.
   const port =
@@ -144,6 +151,7 @@ export function summarizeSlice(slice: V1EndpointSlice): Slice | null {
     service,
     addressType,
     readyNodes: nodesOf(ready),
+    ...(unreadyNodes.length > 0 && { unreadyNodes }),
     ...(ready.some(({ nodeName }) => !nodeName) && { hasExternal: true as const }),
     ...(ready.some(
       ({ addresses, nodeName }) => !nodeName && addresses[0] === ciliumPlaceholder,

@@ -275,9 +275,10 @@ function podRangeFault(
 
 function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
   const { status, holder, results, host } = vip;
-  const { state } = evidence;
+  const { state, description } = evidence;
   const name = namesOf(state, [holder]);
   const proxy = host?.serviceProxy;
+  const unit = description?.units && proxy?.kind !== 'cilium' ? `unit ${description.units}` : null;
   const podRange = podRangeFault(vip, evidence);
   if (podRange) return fail(`on ${name}: ${podRange.message}`, podRange.remedy);
   const impaired = state.services?.forwarding?.impaired.find(({ id }) => id === holder);
@@ -286,7 +287,7 @@ function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
   if (impaired && (impaired.fault !== null || impaired.unserved.includes(status.address))) {
     return (own.some(passes) ? warn : fail)(
       `${name} holds it, but ${impairmentReason(impaired, [status.address], proxy)}`,
-      `check the kubelet and ${proxyName(proxy)} on ${name}`,
+      `check the ${unit ?? `kubelet and ${proxyName(proxy)}`} on ${name}`,
     );
   }
   if (own.some(passes)) return ok(`${name} forwards a SYN`);
@@ -299,11 +300,13 @@ function proxyStep(vip: VipEvidence, evidence: Evidence): StepResult {
         state,
         others.map(({ target }) => target),
       )}, but not through ${name}`,
-      `check the ${proxyName(proxy)}, CNI and routes to pods on ${name}${policyAdvice(proxy)}`,
+      `check the ${unit ?? proxyName(proxy)}, CNI and routes to pods on ${name}` +
+        policyAdvice(proxy),
     );
   }
   if (host?.proxy === 'ready') return ok(`healthy on ${name}`);
-  return warn(`no healthy service proxy was found on ${name}`, absentProxyRemedy(proxy));
+  const remedy = unit === null ? absentProxyRemedy(proxy) : `check the ${unit} on ${name}`;
+  return warn(`no healthy service proxy was found on ${name}`, remedy);
 }
 
 function endpointsStep(vip: VipEvidence, evidence: Evidence): StepResult {
@@ -312,6 +315,13 @@ function endpointsStep(vip: VipEvidence, evidence: Evidence): StepResult {
   const own = synsTo(holder, results);
   const type = `IPv${ipFamily(status.address)}`;
   if (status.state === 'no-endpoints' || description?.readyTypes.includes(type) === false) {
+    const { downNodes = [], units } = description ?? {};
+    if (downNodes.length > 0) {
+      return fail(
+        `no ready ${type} endpoint: it has pods on the NotReady node ${abridged(downNodes)}`,
+        `check that host, and its ${units ? `unit ${units}` : 'kubelet'}`,
+      );
+    }
     return fail(
       `no ready ${type} endpoint`,
       `check the selector and the pods' readiness: \`${kubectl('describe service', key)}\``,
