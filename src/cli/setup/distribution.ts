@@ -92,7 +92,7 @@ export function nextStepsText(
   exists: Exists = existsSync,
 ): string {
   const { name, title, kubeconfig, beforeServices } = distribution;
-  const note = beforeServices === undefined ? '' : `${beforeServices}\n`;
+  const note = beforeServices === undefined ? '' : `${beforeServices}\n\n`;
   const last =
     "for Services and the health check's credentials:\n" +
     '  holdfast kubernetes connect --pool FIRST-LAST\n' +
@@ -109,9 +109,9 @@ export function nextStepsText(
     .join('');
   const ipv6 = ipv6Note(distribution, api);
   if (isFirst)
-    return `${ipv6}Next, set up ${title} on this host:\n${steps}${note}\nOnce it runs, ${last}`;
+    return `${ipv6}${note}Next, set up ${title} on this host:\n${steps}\nOnce it runs, ${last}`;
   const join = `Once ${title} runs on the first host, join this one with the token from there:`;
-  return `${ipv6}${join}\n${steps}${note}`;
+  return `${ipv6}${note}${join}\n${steps}`;
 }
 
 function ipv6Note({ forIpv6 }: Distribution, { ownIpv6 }: ApiEndpoint): string {

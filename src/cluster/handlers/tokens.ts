@@ -25,13 +25,14 @@ export async function createToken(
   });
   await node.propose({ type: 'add-token', token: stored, nowWallMs });
   const { caHash } = signer;
-  const command = tokenUse(token) === 'local' ? 'holdfast local join' : 'holdfast join';
+  const join = `join ${self.address} --token ${token} --ca-hash ${caHash}`;
+  const command = tokenUse(token) === 'local' ? `local ${join} --catch-vip` : join;
   return {
     token,
     id: stored.id,
     expires: isoTime(expiresWallMs),
     caHash,
-    joinCommand: `${command} ${self.address} --token ${token} --ca-hash ${caHash}`,
+    joinCommand: `holdfast ${command}`,
   };
 }
 

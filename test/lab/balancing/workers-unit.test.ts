@@ -40,7 +40,7 @@ test('the printed command sets up a worker, which then needs no agent', async ()
   assert.ok(member !== undefined);
   const create = ['token', 'create', '--local', '--print-join-command'];
   const command = (await member.must(create)).trim();
-  assert.match(await booted.sh(`${command} --catch-vip`), /systemctl enable --now holdfast-local/);
+  assert.match(await booted.sh(command), /systemctl enable --now holdfast-local/);
   await booted.sh('systemctl enable --now holdfast-local');
   assert.equal(await property('ActiveState'), 'active');
   await member.stopAgent();

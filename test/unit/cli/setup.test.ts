@@ -132,7 +132,7 @@ test('the steps for k3s leave ServiceLB on, and say when to turn it off', () => 
   for (const isFirst of [true, false]) {
     const text = nextStepsText(k3s, api, isFirst, having());
     assert.doesNotMatch(text, /^ {2}.*servicelb/m);
-    assert.match(text, /^Only if Holdfast is to serve Services too/m);
+    assert.match(text, /^Only if Holdfast is to serve Services too.*^ {2}curl /ms);
   }
 });
 

@@ -18,6 +18,16 @@ test('tokens have kubeadm’s form and are all different', () => {
   assert.throws(() => tokenId('nonsense'), refusal('token-malformed'));
 });
 
+test("a worker's join command catches the VIP, as in the recipes", async () => {
+  const lab = await founded();
+  const token = generateToken(crypto, 'local');
+  const request = { token, ttlMs: 3_600_000, uses: null, description: '' };
+
+  const { joinCommand } = await lab.ask('n1', (it) => it.createToken(request));
+
+  assert.match(joinCommand, /^holdfast local join n1:7443 --token .* --catch-vip$/);
+});
+
 test('createToken() gives the whole join command and stores no secret', async () => {
   const lab = await founded();
 
