@@ -55,7 +55,7 @@ interface PortCheck {
   dueAt: Millis;
   /** Whether any probe has got an answer. */
   hasAnswered: boolean;
-  /** Whether the last probe has got an answer. */
+  /** Whether the last probe has got an answer at the member's address. */
   answers: boolean;
   misses: number;
 }
@@ -268,9 +268,10 @@ export class ProxyWatch {
    */
   async #probePorts(evidence: Evidence, get: HttpGet): Promise<void> {
     const { clock } = this.#deps;
-    // In nftables mode, kube-proxy serves a `healthCheckNodePort` only on the node's address in the
-    // Service's IP family. So if the member's address is IPv4, the silence of an IPv6 Service's
-    // port there is no fault; see `isExpected` below.
+    // Since version 1.36, and before that in nftables mode, kube-proxy serves a
+    // `healthCheckNodePort` only in the Service's IP family. So if the member's address is IPv4,
+    // the silence of an IPv6 Service's port there is no fault; see `isExpected` below. That port is
+    // then probed at ::1, where an answer says nothing about the ports at the member's address.
     const host = hostOf(memberById(this.#state, this.#selfId)?.address ?? '');
     evidence.checks = this.#currentChecks(evidence.checks);
     const all = [...evidence.checks.values()];
@@ -278,11 +279,15 @@ export class ProxyWatch {
       .filter(({ dueAt }) => dueAt <= clock.now())
       .sort((a, b) => a.dueAt - b.dueAt)
       .slice(0, MAX_PORTS_PER_ROUND);
+    const isDown = evidence.report.health === 'failing';
     const isExpected = ({ vip }: PortCheck): boolean => ipFamily(vip) === ipFamily(host);
     const probe = async (check: PortCheck): Promise<void> => {
-      const endpoints = await probeLocalEndpoints(get, host, check.port);
-      check.dueAt = clock.now() + (endpoints ? RECHECK_MS : 0);
+      let endpoints = await probeLocalEndpoints(get, host, check.port);
       check.answers = endpoints !== null;
+      const loopback = ipFamily(check.vip) === 6 ? '::1' : '127.0.0.1';
+      if (!isExpected(check)) endpoints ??= await probeLocalEndpoints(get, loopback, check.port);
+      check.dueAt = clock.now() + (endpoints ? RECHECK_MS : 0);
+      if (endpoints === null && !isExpected(check) && !isDown) check.misses = 0;
       if (endpoints === null) return;
       check.hasAnswered = true;
       check.misses = endpoints > 0 ? 0 : check.misses + 1;
@@ -294,12 +299,11 @@ export class ProxyWatch {
     const reference = unknown.length > 0 ? (due.find(answers) ?? all.find(answers)) : undefined;
     if (reference !== undefined && !due.includes(reference)) await probe(reference);
 
-    const isDown = evidence.report.health === 'failing';
     if (!isDown && due.length > 0) evidence.servesPorts = all.some(answers);
     if (reference?.answers || (isDown && evidence.servesPorts)) {
       for (const check of unknown) check.misses++;
     } else if (!isDown && !evidence.servesPorts) {
-      for (const check of all) check.misses = 0;
+      for (const check of all.filter(isExpected)) check.misses = 0;
     }
     const withoutEndpoint = all.filter(({ misses }) => misses >= MISSES_TO_REPORT);
     const unserved = [

@@ -54,7 +54,7 @@ function connected(ports: Record<string, number> = {}, proxySeenBy = ''): Cluste
 }
 
 class Node {
-  readonly answers = new Map<number, HttpAnswer | null>();
+  readonly answers = new Map<number | string, HttpAnswer | null>();
   readonly requests: string[] = [];
   readonly #clock = new FakeClock();
   readonly watch = new ProxyWatch({
@@ -62,7 +62,7 @@ class Node {
     log: silentLogger,
     httpGet: async (host, port) => {
       this.requests.push(`${host}:${port}`);
-      return this.answers.get(port) ?? null;
+      return this.answers.get(`${host}:${port}`) ?? this.answers.get(port) ?? null;
     },
   });
 
@@ -251,6 +251,17 @@ test('a port that is served only in the other IP family makes no VIP unserved', 
   node.answers.set(30_001, json({ localEndpoints: 0 }, 503));
   await node.rounds(2);
   assert.deepEqual(node.watch.report()?.unserved, ['fd00::201'], 'an answer still counts');
+});
+
+test('a port that listens only in its own family, as since kube-proxy 1.36, is probed there', async () => {
+  const node = new Node(connected({ [vip]: 30_000, 'fd00::200': 30_001 }));
+  node.answers.set('::1:30001', json({ localEndpoints: 0 }, 503));
+  await node.rounds(5);
+  assert.deepEqual(node.watch.report()?.unserved, ['fd00::200']);
+
+  node.answers.delete('::1:30001');
+  await node.rounds(1);
+  assert.deepEqual(node.watch.report()?.unserved, [], 'its silence is no fault');
 });
 
 test('many Local Services are probed a few at a time, and all in turn', async () => {
