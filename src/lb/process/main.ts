@@ -35,7 +35,7 @@ import { startProxyThread } from './proxy-start.ts';
  */
 const MAX_CONNECTIONS = 7_500;
 /** The most clients of one UDP frontend. Each uses one file descriptor. */
-const MAX_FLOWS = 2_000;
+const MAX_FLOWS = 5_000;
 /** The most clients of one HTTP frontend. Each uses two file descriptors. */
 const MAX_HTTP_CLIENTS = 1_000;
 

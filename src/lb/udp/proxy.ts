@@ -3,6 +3,10 @@
  * the flow gets its own socket, which also receives the replies. A flow ends when it is idle, when
  * the backend's port is unreachable, or when newer flows evict it.
  *
+ * A DNS client sends each query from a new port, so its flows are of no use once they are answered,
+ * and can fill the table within seconds. A flow whose client has sent nothing since the first reply
+ * therefore counts as *finished*, and is evicted before a flow that awaits a reply or carries on.
+ *
  * Only one of the worker processes, the lead worker, proxies UDP. If several shared the port, the
  * kernel would redistribute the flows among them whenever a socket joined or left it.
  */
@@ -20,6 +24,8 @@ import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 export const FLOW_IDLE_MS: Millis = 30_000;
 /** At the flow limit, a flow that has been idle this long may be evicted. */
 const EVICTABLE_MS: Millis = 5_000;
+/** The same for a finished flow. The wait lets the rest of a reply of several datagrams arrive. */
+const FINISHED_EVICTABLE_MS: Millis = 250;
 const SWEEP_MS: Millis = 5_000;
 /** Absorbs bursts while this process is busy. */
 const BUFFER_BYTES = 1024 * 1024;
@@ -40,6 +46,7 @@ interface Flow {
   readonly backend: string;
   readonly socket: dgram.Socket;
   movedAt: Millis;
+  isAnswered: boolean;
   /** The datagrams that wait until the flow's socket is connected; null from then on. */
   pending: Buffer[] | null;
 }
@@ -52,6 +59,8 @@ export class UdpProxy implements FrontendProxy {
   #targets: ReadonlyMap<string, ProxyBackend> = new Map();
   /** By client, longest idle first. */
   readonly #flows = new Map<string, Flow>();
+  /** The finished flows among `#flows`, longest idle first. */
+  readonly #finished = new Set<Flow>();
   readonly #loads = new Map<string, { open: number; total: number }>();
   readonly #counters: { -readonly [name in keyof ProxyCounters]: number } = {
     accepted: 0,
@@ -118,6 +127,7 @@ export class UdpProxy implements FrontendProxy {
     const flow = this.#flows.get(key) ?? this.#begin(listener, key, from);
     if (flow === null) return;
     this.#moved(flow);
+    this.#finished.delete(flow);
     if (flow.pending === null) flow.socket.send(bytes, ignore);
     else if (flow.pending.length < MAX_PENDING) flow.pending.push(bytes);
   }
@@ -141,6 +151,7 @@ export class UdpProxy implements FrontendProxy {
       backend: target.name,
       socket,
       movedAt: this.#options.clock.now(),
+      isAnswered: false,
       pending: [],
     };
     this.#flows.set(key, flow);
@@ -148,6 +159,8 @@ export class UdpProxy implements FrontendProxy {
     this.#loads.set(target.name, { open: load.open + 1, total: load.total + 1 });
     socket.on('message', (bytes) => {
       this.#moved(flow);
+      if (this.#finished.delete(flow) || !flow.isAnswered) this.#finished.add(flow);
+      flow.isAnswered = true;
       listener.send(bytes, flow.client.port, flow.client.address, ignore);
     });
     socket.on('error', (error) => this.#failed(flow, error));
@@ -167,16 +180,21 @@ export class UdpProxy implements FrontendProxy {
   }
 
   /**
-   * Returns whether one more flow may begin. At the flow limit, it makes room by ending the
-   * longest-idle flow, if that has been idle for `EVICTABLE_MS`.
+   * Returns whether one more flow may begin. At the flow limit, it makes room by ending a flow that
+   * has been idle for long enough. That is a finished one if those take up most of the table, and
+   * otherwise the longest-idle flow, because a flow that looks finished may have only just begun.
    */
   #freeCapacity(): boolean {
-    if (this.#flows.size < this.#options.maxFlows) return true;
-    const oldest = this.#flows.values().next().value;
-    if (oldest === undefined) return false;
-    if (this.#options.clock.now() < oldest.movedAt + EVICTABLE_MS) return false;
-    this.#end(oldest);
-    return true;
+    const { clock, maxFlows } = this.#options;
+    if (this.#flows.size < maxFlows) return true;
+    const firstIfIdle = ([flow]: Iterable<Flow>, forMs: Millis): Flow | undefined =>
+      flow !== undefined && clock.now() >= flow.movedAt + forMs ? flow : undefined;
+    const finished = firstIfIdle(this.#finished, FINISHED_EVICTABLE_MS);
+    const idlest = firstIfIdle(this.#flows.values(), EVICTABLE_MS);
+    const evicted =
+      this.#finished.size > maxFlows / 2 ? (finished ?? idlest) : (idlest ?? finished);
+    if (evicted !== undefined) this.#end(evicted);
+    return evicted !== undefined;
   }
 
   #moved(flow: Flow): void {
@@ -200,6 +218,7 @@ export class UdpProxy implements FrontendProxy {
 
   #end(flow: Flow): void {
     if (!this.#flows.delete(flow.key)) return;
+    this.#finished.delete(flow);
     flow.socket.close();
     const load = this.#loads.get(flow.backend);
     if (load !== undefined) this.#loads.set(flow.backend, { ...load, open: load.open - 1 });

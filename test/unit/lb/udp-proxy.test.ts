@@ -13,14 +13,19 @@ import { Balance, frontendOf, TCP_CHECK } from './world.ts';
 /** Replies to each datagram with its name, the source port and the payload. */
 class Server {
   readonly name: string;
+  /** Sends the reply to the datagram `hold`, which gets none until then. */
+  replyToHeld = (): void => undefined;
   readonly #socket: dgram.Socket;
 
   constructor(name: string, address: string) {
     this.name = name;
     this.#socket = socketFor(address);
-    this.#socket.on('message', (bytes, from) =>
-      this.#socket.send(`${name} ${from.port} ${bytes}`, from.port, from.address),
-    );
+    this.#socket.on('message', (bytes, from) => {
+      const reply = (): void =>
+        this.#socket.send(`${name} ${from.port} ${bytes}`, from.port, from.address);
+      if (String(bytes) === 'hold') this.replyToHeld = reply;
+      else reply();
+    });
   }
 
   async start(address: string): Promise<ProxyBackend> {
@@ -242,6 +247,55 @@ suite('a proxy for datagrams', () => {
       const counts = await world.counted(({ counters }) => counters.accepted === 4);
       assert.equal(counts.clients, 2);
       assert.equal(who(await first.ask('3')), 'a 3');
+    });
+  });
+
+  test('makes room for a flood of single queries, and keeps the slow flows', async () => {
+    await withProxy({ maxFlows: 20 }, async (world) => {
+      const slow = world.client();
+      await slow.ask('x');
+      const reply = await slow.ask('x');
+
+      // Ten seconds of queries, of which the table has room for one second's.
+      for (let query = 1; query <= 200; query++) {
+        const answered = world.client().ask('x');
+        const { counters } = await world.counted((it) => it.counters.accepted === query + 1);
+        assert.equal(counters.overLimit, 0);
+        await answered;
+        await world.clock.advance(50);
+      }
+
+      assert.equal(await slow.ask('x'), reply, 'the same backend sees the same port');
+    });
+  });
+
+  test('keeps a flow that awaits its reply, and evicts a finished query instead', async () => {
+    await withProxy({ maxFlows: 2, servers: 1 }, async (world) => {
+      const waiting = world.client();
+      const reply = waiting.ask('hold');
+      await world.counted(({ clients }) => clients === 1);
+      await world.client().ask('x');
+      await world.clock.advance(1_000);
+      await world.client().say('x');
+      const { counters } = await world.counted((it) => it.counters.accepted === 3);
+      assert.equal(counters.overLimit, 0);
+
+      world.servers[0]?.replyToHeld();
+      assert.equal(who(await reply), 'a hold');
+    });
+  });
+
+  test('prefers a long-idle flow to a recent query, unless queries fill the table', async () => {
+    await withProxy({ maxFlows: 2 }, async (world) => {
+      const [old, recent] = [world.client(), world.client()];
+      await old.ask('x');
+      await old.ask('x');
+      await world.clock.advance(10_000);
+      const reply = await recent.ask('x');
+      await world.clock.advance(1_000);
+      await world.client().ask('x');
+
+      assert.equal(await recent.ask('x'), reply);
     });
   });
 
