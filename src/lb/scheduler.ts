@@ -11,6 +11,8 @@ import type { Scheduler } from './ports.ts';
 export interface Candidate {
   /** Unique among the candidates. */
   readonly name: string;
+  /** What `source-hash` hashes, which must be the same on every host. Defaults to `name`. */
+  readonly hashKey?: string;
   /** Is above 0. Only the schedulers `weighted`, `least-connections` and `source-hash` use it. */
   readonly weight: number;
   /** Candidates that are not preferred are chosen only when no preferred one is left. */
@@ -140,7 +142,8 @@ function highestScore(eligible: readonly Candidate[], client: string): Candidate
   let best: Candidate | null = null;
   let highest = Number.NEGATIVE_INFINITY;
   for (const candidate of eligible) {
-    const score = -candidate.weight / Math.log(unitHash(`${client}|${candidate.name}`));
+    const { name, hashKey = name, weight } = candidate;
+    const score = -weight / Math.log(unitHash(`${client}|${hashKey}`));
     if (score > highest) {
       highest = score;
       best = candidate;

@@ -13,11 +13,14 @@ import type { DesiredBackend } from '../ports.ts';
 import type { BackendReport, BackendVerdict } from './protocol.ts';
 
 /**
- * When a backend's address changes, this record is replaced, because the health of the old address
- * says nothing about the new one.
+ * A record stands for one server, which is identified by its address and port. Its name can pass to
+ * another server, as when a DNS name gains an address that sorts first. The record is then renamed,
+ * so that its health and its connections stay with the server.
  */
 export interface Backend {
-  readonly name: string;
+  /** The name by which the proxy knows this server. It does not change. */
+  readonly id: string;
+  name: string;
   readonly address: string;
   readonly port: number;
   desired: DesiredBackend;
@@ -40,10 +43,11 @@ export interface Backend {
   probedAt: Millis;
 }
 
-export function newBackend(desired: DesiredBackend, nowWallMs: number): Backend {
+export function newBackend(desired: DesiredBackend, nowWallMs: number, id = desired.name): Backend {
   const { name, address, port } = desired;
   const [healthState] = healthStates([{ draining: takesNothing(desired), health: UNKNOWN }]);
   return {
+    id,
     name,
     address,
     port,

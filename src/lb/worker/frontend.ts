@@ -13,6 +13,7 @@
 import { defined } from '../../base/assert.ts';
 import type { Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
+import { hostPort } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import { REST_MS } from '../../base/slices.ts';
@@ -40,7 +41,7 @@ import type { ConnectionReuse } from '../health/probe.ts';
 import { connectReason, type Prober } from '../health/probe.ts';
 import { ProbeSchedule } from '../health/probe-schedule.ts';
 import { ResetVeto, type ResetVetoDeps } from '../health/reset-veto.ts';
-import type { DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
+import type { DesiredBackend, DesiredFrontend, HealthCheck, IdleLimit } from '../ports.ts';
 import { firstChoice } from '../preference.ts';
 import { NO_COUNTS, type ProxyCounts } from '../tcp/messages.ts';
 import type { ListenerSockets } from '../tcp/sockets.ts';
@@ -80,7 +81,7 @@ const PENALTY_MS: Millis = 5_000;
 /**
  * How long the listener stays open after a kernel path has taken over. Clients that were already
  * steered to the proxy may still be queued, or may retransmit part of their handshake (RFC 6298:
- * after 1 s, and again after 2 s).
+ * after 1 s, and again after 2 s). UDP flows come here until their conntrack entries are deleted.
  */
 export const ACCEPT_GRACE_MS: Millis = 4_000;
 
@@ -97,6 +98,8 @@ export class Frontend {
   #preferred: readonly string[];
   #leads: boolean;
   #backends = new Map<string, Backend>();
+  /** By backend name, the endpoint of the first server that had it. */
+  readonly #firstServers = new Map<string, string>();
   #counts: ProxyCounts = NO_COUNTS;
   readonly #emptied: (() => void)[] = [];
   #listenerError: string | null = null;
@@ -129,7 +132,10 @@ export class Frontend {
     this.#resetVeto = new ResetVeto(deps, (backend) => this.#probeNow(backend));
     this.#log = deps.log.child({ frontend: desired.name });
     this.#proxy = deps.createProxy({
-      failed: (name, failure) => this.#failed(name, failure),
+      failed: (id, failure) => {
+        const backend = [...this.#backends.values()].find((each) => each.id === id);
+        this.#failed(backend, failure);
+      },
       counted: (counts) => this.#counted(counts),
     });
     this.#proxy.plan({ scheduler: desired.scheduler, backends: [] });
@@ -190,7 +196,7 @@ export class Frontend {
 
   /** Takes note that another worker has failed to connect a client to this backend. */
   hear(backend: string, failure: ConnectFailure): void {
-    if (this.#leads) this.#failed(backend, failure);
+    if (this.#leads) this.#failed(this.#backends.get(backend), failure);
   }
 
   report(): FrontendReport {
@@ -221,8 +227,9 @@ export class Frontend {
     return this.#counts.clients;
   }
 
-  endIdle(backend: string, limit: IdleLimit): Promise<number> {
-    return this.#proxy.endIdle(backend, limit);
+  async endIdle(name: string, limit: IdleLimit): Promise<number> {
+    const backend = this.#backends.get(name);
+    return backend === undefined ? 0 : this.#proxy.endIdle(backend.id, limit);
   }
 
   /** No new client, no more probes; resolves when the last client has gone. */
@@ -258,25 +265,38 @@ export class Frontend {
   #reconcile(): void {
     const backends = new Map<string, Backend>();
     const fresh: Backend[] = [];
+    // The records whose name is gone, or is now that of another server.
+    const unnamed = new Set(this.#backends.values());
     for (const desired of this.#desired.backends) {
       const known = this.#backends.get(desired.name);
-      if (known !== undefined && sameEndpoint(known, desired)) {
-        known.desired = desired;
-        backends.set(desired.name, known);
-      } else {
-        const backend = newBackend(desired, this.#deps.clock.wallNow());
-        backends.set(desired.name, backend);
+      if (known !== undefined && sameEndpoint(known, desired)) unnamed.delete(known);
+    }
+    for (const desired of this.#desired.backends) {
+      let backend = this.#backends.get(desired.name);
+      if (backend === undefined || !sameEndpoint(backend, desired)) {
+        backend = [...unnamed].find((each) => sameEndpoint(each, desired));
+      }
+      if (backend === undefined) {
+        backend = newBackend(desired, this.#deps.clock.wallNow(), this.#idOf(desired));
         fresh.push(backend);
       }
+      unnamed.delete(backend);
+      backends.set(desired.name, Object.assign(backend, { desired, name: desired.name }));
     }
-    for (const [name, backend] of this.#backends) {
-      if (backends.get(name) !== backend) this.#probes.stop(backend);
-    }
+    for (const backend of unnamed) this.#probes.stop(backend);
     this.#backends = backends;
     // Probe the new backends before `#judge` runs. If health checks are off, a probe passes at
     // once, so `#judge` finds usable backends and does not close the listener.
     for (const backend of fresh) this.#probeNow(backend);
     this.#judge();
+  }
+
+  /** The proxy may still have clients on an earlier server of this name, so a later one differs. */
+  #idOf({ name, address, port }: DesiredBackend): string {
+    const endpoint = hostPort(address, port);
+    const first = this.#firstServers.get(name) ?? endpoint;
+    this.#firstServers.set(name, first);
+    return first === endpoint ? name : `${name} ${endpoint}`;
   }
 
   /** Recomputes everything that depends on the backends' health. */
@@ -303,7 +323,8 @@ export class Frontend {
       ...enforcedSources(this.#desired),
       ...(version !== undefined && { header: { version, address, port } }),
       backends: usable.map((backend) => ({
-        name: backend.name,
+        name: backend.id,
+        hashKey: backend.name,
         address: backend.address,
         port: backend.port,
         weight: backend.desired.weight,
@@ -332,8 +353,7 @@ export class Frontend {
 
   #moveListener(usable: boolean): void {
     if (this.#closed) return;
-    const isTcp = this.#desired.protocol === 'tcp';
-    if (!this.#carries && usable && isTcp && this.#listener.isOpen) {
+    if (!this.#carries && usable && this.#listener.isOpen) {
       this.#acceptGrace ??= this.#deps.clock.after(ACCEPT_GRACE_MS, () => this.#listener.shut());
       return;
     }
@@ -366,8 +386,8 @@ export class Frontend {
     const before = this.#counts;
     this.#counts = counts;
     for (const backend of [...this.#backends.values()]) {
-      const { open = 0, total = 0 } = counts.backends.get(backend.name) ?? {};
-      const known = before.backends.get(backend.name)?.total ?? 0;
+      const { open = 0, total = 0 } = counts.backends.get(backend.id) ?? {};
+      const known = before.backends.get(backend.id)?.total ?? 0;
       const served = total < known ? total : total - known;
       backend.connections = open;
       backend.totalConnections += served;
@@ -397,13 +417,12 @@ export class Frontend {
     this.#know(backend, afterLateSuccess(backend.health, isOnThisHost));
   }
 
-  #failed(name: string, failure: ConnectFailure): void {
-    const backend = this.#backends.get(name);
+  #failed(backend: Backend | undefined, failure: ConnectFailure): void {
     if (backend === undefined || failure.kind === 'local') return;
     if (!this.#leads) {
       // Mark it as suspect now, and leave the verdict to the lead worker.
       this.#know(backend, { ...backend.health, suspect: true });
-      this.#deps.onFailure(name, failure);
+      this.#deps.onFailure(backend.name, failure);
       return;
     }
     const reported = { ...failure, reason: connectReason(failure.reason) };
@@ -429,7 +448,7 @@ export class Frontend {
     if (this.#backends.get(backend.name) !== backend) return;
     if (isLost || this.#closed || this.#deps.isLarge?.() !== true) this.#judge();
     else this.#deferredJudge ??= this.#deps.clock.after(REST_MS, () => this.#judge());
-    if (isLost) this.#proxy.resetBackend(backend.name);
+    if (isLost) this.#proxy.resetBackend(backend.id);
   }
 
   #probeNow(backend: Backend): void {

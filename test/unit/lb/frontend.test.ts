@@ -1,26 +1,39 @@
-/** When a frontend's listener is open, with a manual clock and fake sockets. */
+/**
+ * When a frontend's listener is open, and whose clients it resets, with a manual clock and fake
+ * sockets.
+ */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
-import type { DesiredFrontend } from '../../../src/lb/ports.ts';
+import type { DesiredBackend, DesiredFrontend } from '../../../src/lb/ports.ts';
+import type { ProxyBackend } from '../../../src/lb/tcp/messages.ts';
 import { ACCEPT_GRACE_MS, Frontend } from '../../../src/lb/worker/frontend.ts';
 import { ManualClock } from './manual-clock.ts';
 import { Backend, frontendOf } from './world.ts';
 
 const backend = new Backend('a').desired();
+/** A host that is not up. */
+const DEAD = '10.0.0.1';
 
 class Bench {
   readonly clock = new ManualClock();
   readonly open = new Set<number>();
   #lastFd = 10;
-  readonly #desired: DesiredFrontend = frontendOf([backend]);
+  planned: readonly ProxyBackend[] = [];
+  readonly reset: string[] = [];
+  #desired: DesiredFrontend = frontendOf([backend]);
   readonly frontend = new Frontend(this.#assignment(true), true, {
     clock: this.clock,
     random: prng(1),
     log: silentLogger,
-    createProber: () => () =>
-      Promise.resolve({ acceptsTcp: true, healthy: true, reason: 'not checked' }),
+    createProber:
+      () =>
+      async ({ address }) => ({
+        acceptsTcp: address !== DEAD,
+        healthy: address !== DEAD,
+        reason: '',
+      }),
     onChange: () => undefined,
     onCount: () => undefined,
     onFailure: () => undefined,
@@ -31,11 +44,13 @@ class Bench {
       close: () => undefined,
     },
     createProxy: () => ({
-      plan: () => undefined,
+      plan: ({ backends }) => {
+        this.planned = backends;
+      },
       open: (listener) => void this.open.add(listener),
       shut: () => undefined,
       resetClients: () => undefined,
-      resetBackend: () => undefined,
+      resetBackend: (name) => void this.reset.push(name),
       endIdle: async () => 0,
       leave: () => undefined,
     }),
@@ -44,6 +59,11 @@ class Bench {
   /** @param carries false: the kernel carries clients from now on */
   assign(carries: boolean): void {
     this.frontend.update(this.#assignment(carries), true);
+  }
+
+  change(backends: readonly DesiredBackend[], more: Partial<DesiredFrontend> = {}): void {
+    this.#desired = frontendOf(backends, more);
+    this.assign(true);
   }
 
   #assignment(carries: boolean) {
@@ -73,3 +93,36 @@ test('a listener that is needed again within that time stays open', async () => 
 
   assert.deepEqual([bench.open.size, bench.frontend.report().serving], [1, true]);
 });
+
+test('UDP flows that were steered here are not refused when a kernel path takes over', async () => {
+  const bench = new Bench();
+  bench.change([backend], { protocol: 'udp' });
+  await bench.clock.advance(1_000);
+  bench.assign(false);
+
+  assert.equal(bench.open.size, 1);
+  await bench.clock.advance(ACCEPT_GRACE_MS);
+  assert.equal(bench.open.size, 0);
+});
+
+for (const [change, survivor] of [
+  ['gains an address that sorts first', { ...backend, name: `a/${backend.address}` }],
+  ['moves to another address', { ...backend, name: 'b', port: 1 }],
+] as const) {
+  test(`a server keeps its clients when its name ${change}, whose host is down`, async () => {
+    const bench = new Bench();
+    await bench.clock.advance(1_000);
+    const server = bench.planned[0]?.name ?? '';
+
+    bench.change([{ ...backend, address: DEAD }, survivor]);
+    await bench.clock.advance(20_000);
+
+    assert.equal(bench.reset.length, 1, 'the dead host has been given up');
+    assert.notEqual(bench.reset[0], server);
+    // Every host must hash the same text, whichever names it has seen before.
+    assert.deepEqual(
+      bench.planned.map(({ hashKey }) => hashKey),
+      [survivor.name],
+    );
+  });
+}

@@ -612,6 +612,33 @@ suite('a changed assignment', () => {
     });
   });
 
+  for (const dataPath of ['proxy', 'http'] as const) {
+    test(`a renamed server keeps its health and its count of clients (${dataPath})`, async () => {
+      const backend = new Backend('web', (socket) => {
+        socket.on('data', () => socket.write('HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n'));
+      });
+      const play = async (proxy: Balance): Promise<void> => {
+        const client = await proxy.connect();
+        const request = async (): Promise<string> => {
+          client.write('GET / HTTP/1.1\r\nhost: web\r\n\r\n');
+          return String(await once(client, 'data'));
+        };
+        await request();
+        const dead = backend.desired({ port: await closedPort() });
+        const renamed = backend.desired({ name: 'web/127.0.0.1' });
+
+        proxy.assign({ ...proxy.frontend, backends: [dead, renamed] });
+
+        const first = await proxy.report(({ backends }) => backends.length === 2);
+        assert.equal(first.backends[1]?.state, 'up', 'its health is still known');
+        assert.match(await request(), /^HTTP\/1.1 200/);
+        await proxy.report(({ backends }) => backends.map((it) => it.connections).join() === '0,1');
+        client.destroy();
+      };
+      await withProxy([backend], play, { dataPath });
+    });
+  }
+
   test('resets the clients of a VIP that is released, and of no other', async () => {
     const { backend, accepted } = listening('a');
     await withProxy([backend], async (proxy) => {
