@@ -6,6 +6,7 @@
  */
 
 import type { Clock, Millis } from '../base/clock.ts';
+import { describeError } from '../base/errors.ts';
 import { hostPort } from '../base/ip.ts';
 import type { Logger } from '../base/log.ts';
 import type { Prng } from '../base/prng.ts';
@@ -130,6 +131,7 @@ export class LbController {
     });
     this.#relay = new RelayPlanner(clock, this.#kernel, () => this.#membersChanged());
     this.#kernelDirector = new KernelDirector({
+      clock,
       state: this.#state,
       kernel: this.#kernel,
       relay: this.#relay,
@@ -256,6 +258,17 @@ export class LbController {
    */
   receiveClients(address: string): void {
     this.#kernel.receive(address);
+    void this.#endBypassing(address);
+  }
+
+  async #endBypassing(claimed?: string): Promise<void> {
+    const { steering, log } = this.#deps;
+    try {
+      const connections = (await steering.endBypassing?.(claimed)) ?? 0;
+      if (connections > 0) log.info('lb.connections-ended', { connections });
+    } catch (error) {
+      log.warn('lb.connections-kept', { reason: describeError(error) });
+    }
   }
 
   /** Updates the connection counts in the {@link view}. */
@@ -341,6 +354,7 @@ export class LbController {
   async stop(graceMs: Millis): Promise<void> {
     this.#started = false;
     this.#pacedJob.cancel();
+    this.#kernelDirector.stop();
     this.#relay.stop();
     this.#refusals.stop();
     this.#resets.follow([]);
@@ -383,6 +397,7 @@ export class LbController {
 
   async #steer(redirects: readonly Redirect[]): Promise<void> {
     await this.#deps.steering.set(redirects);
+    void this.#endBypassing();
     const before = this.#state.steered;
     this.#state.steered = this.#workerDirector.steeredBy(redirects);
     if (!sameMembers(before, this.#state.steered)) this.#requestReconcile();

@@ -217,6 +217,12 @@ export interface Redirect {
 export interface Steering {
   /** Installs exactly these redirects. They apply only while the address is local. */
   set(redirects: readonly Redirect[]): Promise<void>;
+  /**
+   * Deletes the conntrack entries of flows that began without their present redirect, or with one
+   * that is gone, and returns their number. Call after {@link set}, and with the address of a VIP
+   * that this host has claimed.
+   */
+  endBypassing?(claimed?: string): Promise<number>;
   /** Removes everything that was installed. */
   clear(): Promise<void>;
 }

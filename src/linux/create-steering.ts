@@ -41,6 +41,7 @@ export function createSteering(): ChosenSteering {
         await sockets.set(redirects.filter(isTcp));
         await translation.set(redirects.filter((each) => !isTcp(each)));
       },
+      endBypassing: (claimed) => translation.endBypassing(claimed),
       async clear() {
         await sockets.clear();
         await translation.clear();

@@ -1,4 +1,6 @@
 /** Derives the self-tests and forwarding plans of the kernel data paths from the frontends. */
+import type { Clock, Timer } from '../../base/clock.ts';
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import { asksToRelay, isKernel, isUserspace, mayRelay } from '../data-path.ts';
 import { hasVanished } from '../health/health.ts';
@@ -13,6 +15,7 @@ import { awaitedIn, type RelayPlanner } from './relay-planner.ts';
 import type { Target } from './self-tests.ts';
 
 export interface KernelDirectorDeps {
+  readonly clock: Clock;
   readonly state: LbState;
   readonly kernel: KernelPaths;
   readonly relay: RelayPlanner;
@@ -37,6 +40,8 @@ export class KernelDirector {
   readonly #resetBackends = new Set<string>();
   /** By frontend, the NAT path that is still installed although IP forwarding was turned off. */
   readonly #stranded = new Map<string, Forwarder['kind']>();
+  /** By frontend, the timer that ends the connections of such a path after it has been removed. */
+  readonly #strandedResets = new Map<string, Timer>();
 
   constructor(deps: KernelDirectorDeps) {
     this.#deps = deps;
@@ -56,6 +61,10 @@ export class KernelDirector {
   keepOnly(names: ReadonlySet<string>): void {
     for (const name of this.#plans.keys()) if (!names.has(name)) this.#plans.delete(name);
     this.#deps.relay.keepOnly(names);
+  }
+
+  stop(): void {
+    for (const timer of this.#strandedResets.values()) timer.cancel();
   }
 
   /**
@@ -174,19 +183,27 @@ export class KernelDirector {
   /**
    * When IP forwarding is turned off, the connections that NAT has sent to other hosts hang, and
    * their conntrack entries keep them from the proxy. They are ended once the NAT rules are gone,
-   * because until then the rules would create new entries.
+   * because until then the rules would create new entries. Forwarding may be back in a moment, as
+   * during `sysctl --system`, so TCP connections first wait as they would for a silent host. UDP
+   * flows do not wait, because the proxy can continue them.
    */
   #resetStranded(frontend: DesiredFrontend): void {
-    const { state, kernel } = this.#deps;
-    const { name, address, backends } = frontend;
+    const { clock, state, kernel } = this.#deps;
+    const { name, address, protocol, backends } = frontend;
     const [former, installed] = [this.#stranded.get(name), kernel.installed(name)];
     this.#stranded.delete(name);
     if (state.paths.get(name)?.missingSysctl === undefined || installed === 'relay') return;
     if (installed !== null) this.#stranded.set(name, installed);
     if (installed !== null || former === undefined) return;
-    const plan = planOfAll(frontend);
-    const remote = backends.filter((each) => kernel.missingSysctl(address, [each]) !== null);
-    for (const backend of remote) kernel.resetBackend(former, plan, backend);
+    const reset = (): void => {
+      this.#strandedResets.delete(name);
+      // This finds no backend if forwarding is on again.
+      const remote = backends.filter((each) => kernel.missingSysctl(address, [each]) !== null);
+      for (const backend of remote) kernel.resetBackend(former, planOfAll(frontend), backend);
+    };
+    this.#strandedResets.get(name)?.cancel();
+    if (protocol === 'udp') reset();
+    else this.#strandedResets.set(name, clock.after(SILENCE_GRACE_MS, reset));
   }
 
   #severVanished(kind: Forwarder['kind'], plan: ForwardPlan): void {

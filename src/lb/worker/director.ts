@@ -94,7 +94,8 @@ export class WorkerDirector {
     // earlier turn of the event loop.
     if (isUserspace(path) && isUserspace(resolveDataPath(frontend, kernel).dataPath)) {
       // While a self-test may still choose a kernel path, no proxy is started: starting one takes
-      // longer than waiting for the test.
+      // longer than waiting for the test. A proxy that already has the clients keeps them.
+      if (this.#state.steered.has(name)) return true;
       return !pathsToTest(frontend, path, kernel).some((kind) => kernel.isDeciding(name, kind));
     }
     return path !== 'none' && this.#state.steered.has(name) && kernel.installed(name) === null;

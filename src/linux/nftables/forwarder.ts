@@ -284,6 +284,7 @@ export class NftForwarder implements Forwarder {
     const isEmpty = plans.length === 0 && !hasTable(this.#netfilter, 'inet', this.#table.name);
     const rules = this.#table.rulesOf(plans, this.#rules, this.#slots);
     const scripts = isIntact ? changes(this.#rules, rules, this.#table) : null;
+    const wasLost = !isIntact && this.#plans.length > 0;
     this.#plans = plans;
     if (isEmpty || scripts?.length === 0) return;
     this.#check.forget();
@@ -291,6 +292,9 @@ export class NftForwarder implements Forwarder {
     await (scripts === null ? this.#replace(rules) : this.#run(scripts));
     this.#rules = rules;
     this.#confirm();
+    // A UDP flow that began while a firewall reload had removed the rules would never reach them.
+    const udpPlans = wasLost ? plans.filter(({ protocol }) => protocol === 'udp') : [];
+    await Promise.all([...new Set(udpPlans.map((it) => it.address))].map((it) => this.receive(it)));
   }
 
   async #replace(rules: ForwardRules): Promise<void> {

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { suite, test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
+import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
 import { LbController } from '../../../src/lb/controller.ts';
 import { RECONNECT_MS } from '../../../src/lb/kernel/refusals.ts';
 import { POLL_MS } from '../../../src/lb/kernel/retry-counts.ts';
@@ -99,6 +100,7 @@ class World {
   readonly virtualServers = new FakeForwarder('ipvs');
   readonly inbox: ToWorker[] = [];
   redirects: readonly Redirect[] = [];
+  readonly bypassesEnded: string[] = [];
   fault: string | Promise<string> | null = null;
   /** The data paths that were self-tested. */
   readonly ways = new Set<string>();
@@ -108,6 +110,7 @@ class World {
   readonly connected: string[] = [];
   readonly formerlyRelayed = new Set<string>();
   forwards = true;
+  #forwarded = true;
   say: (message: unknown) => void = () => undefined;
   exit: (reason: string) => void = () => undefined;
   readonly controller = new LbController({
@@ -120,6 +123,10 @@ class World {
     steering: {
       set: async (redirects) => {
         this.redirects = redirects;
+      },
+      endBypassing: async (claimed) => {
+        this.bypassesEnded.push(claimed ?? `after ${this.redirects.length} redirects`);
+        return 0;
       },
       clear: async () => undefined,
     },
@@ -144,7 +151,7 @@ class World {
           this.forwards || backends.every(({ address }) => address === BACKENDS[0]?.address)
             ? null
             : 'net.ipv4.ip_forward',
-        refresh: () => !this.forwards,
+        refresh: () => this.#refreshForwarding(),
       },
     },
     localAddresses: () => this.home,
@@ -200,6 +207,20 @@ class World {
     return plan === undefined ? null : plan.backends.map(({ name }) => name).join(' ');
   }
 
+  #refreshForwarding(): boolean {
+    const isChanged = this.#forwarded !== this.forwards;
+    this.#forwarded = this.forwards;
+    return isChanged;
+  }
+
+  /** Changes IP forwarding, and lets the worker report until the data path has followed. */
+  async setForwarding(isOn: boolean, frontend: DesiredFrontend): Promise<void> {
+    this.forwards = isOn;
+    this.controller.hostChanged();
+    await this.report(frontend);
+    await this.report(frontend);
+  }
+
   #spawn(): Child {
     return {
       pid: 1,
@@ -219,19 +240,73 @@ const ASKED = frontendOf(BACKENDS, { dataPath: 'nftables' });
 const AUTO = frontendOf(BACKENDS, { dataPath: 'auto' });
 
 suite('without IP forwarding', () => {
-  test('the proxy takes over, and then the connections to other hosts are ended', async () => {
+  async function forwarding(frontend: DesiredFrontend): Promise<World> {
     const world = new World();
-    await world.begin(ASKED);
-    await world.report(ASKED);
+    await world.begin(frontend);
+    await world.report(frontend);
+    await world.clock.advance(10);
+    assert.equal(world.chosen, 'n1 n2 n3');
     world.forwarder.log.length = 0;
-    world.forwards = false;
-    world.controller.hostChanged();
-    await world.report(ASKED);
-    await world.report(ASKED);
+    return world;
+  }
+
+  const resetsIn = ({ forwarder }: World): readonly string[] =>
+    forwarder.log.filter((line) => line.startsWith('reset'));
+
+  test('the proxy takes over, and the connections to other hosts wait, and then end', async () => {
+    const world = await forwarding(ASKED);
+    await world.setForwarding(false, ASKED);
 
     assert.equal(world.controller.view()[0]?.missingSysctl, 'net.ipv4.ip_forward');
-    assert.equal(world.redirects.length, 1);
+    assert.deepEqual([world.redirects.length, world.chosen], [1, null]);
+    await world.clock.advance(SILENCE_GRACE_MS - 10);
+    await world.report(ASKED);
+    assert.deepEqual(resetsIn(world), []);
+    await world.clock.advance(10);
+    await world.report(ASKED);
+    await world.clock.advance(2 * SILENCE_GRACE_MS);
+    assert.deepEqual(resetsIn(world), ['reset 10.0.0.12', 'reset 10.0.0.13']);
+  });
+
+  for (const frontend of [ASKED, AUTO]) {
+    test(`no connection ends if forwarding is back within a second (${frontend.dataPath})`, async () => {
+      const world = await forwarding(frontend);
+      await world.setForwarding(false, frontend);
+      await world.clock.advance(1_000);
+      await world.setForwarding(true, frontend);
+      await world.clock.advance(2 * SILENCE_GRACE_MS);
+
+      assert.deepEqual([world.chosen, resetsIn(world)], ['n1 n2 n3', []]);
+    });
+  }
+
+  test('UDP flows do not wait, because the proxy can continue them', async () => {
+    const frontend = { ...ASKED, protocol: 'udp' } as const;
+    const world = await forwarding(frontend);
+    await world.setForwarding(false, frontend);
+
     assert.deepEqual(world.forwarder.log.slice(-3), ['set ', 'reset 10.0.0.12', 'reset 10.0.0.13']);
+  });
+
+  test('when forwarding is turned on, the proxy serves throughout the self-test', async () => {
+    const world = await forwarding(AUTO);
+    await world.setForwarding(false, AUTO);
+    world.fault = new Promise(() => undefined);
+    await world.setForwarding(true, AUTO);
+    await world.clock.advance(500);
+
+    assert.deepEqual([world.assigned()?.carries, world.redirects.length], [true, 1]);
+  });
+
+  test('flows that bypass the proxy are ended after the redirect, and after a claim', async () => {
+    const frontend = { ...ASKED, protocol: 'udp' } as const;
+    const world = new World();
+    world.forwards = false;
+    await world.begin(frontend);
+    await world.report(frontend);
+    world.controller.receiveClients(frontend.address);
+
+    assert.deepEqual(world.bypassesEnded.slice(-2), ['after 1 redirects', frontend.address]);
   });
 
   test('IPVS serves direct backends, and skips the self-test, which needs NAT', async () => {

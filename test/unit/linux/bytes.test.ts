@@ -77,6 +77,7 @@ test('relocate() writes map descriptors and keeps the destination register', () 
 });
 
 test('steeringRules() redirects inbound and local traffic, and closes the proxy port', () => {
+  const redirected = 'ct status dnat ct reply proto-src 40001';
   const rules = steeringRules([
     { address: '10.0.0.100', port: 6443, protocol: 'tcp', toPort: 40001 },
     { address: 'fd00::100', port: 6443, protocol: 'tcp', toPort: 40001 },
@@ -95,8 +96,15 @@ test('steeringRules() redirects inbound and local traffic, and closes the proxy 
     ip6 daddr fd00::100 tcp dport 6443 fib daddr type local dnat ip6 to [fd00::100]:40001
   }
   chain unasked {
-    type filter hook input priority -10; policy accept;
+    type filter hook input priority -160; policy accept;
     tcp dport 40001 ct state new ct status & dnat != dnat drop
+    ip daddr 10.0.0.100 meta l4proto tcp th dport 40001 ${redirected} th dport set 6443
+    ip6 daddr fd00::100 meta l4proto tcp th dport 40001 ${redirected} th dport set 6443
+  }
+  chain admitted {
+    type filter hook input priority 96; policy accept;
+    ip daddr 10.0.0.100 meta l4proto tcp th dport 6443 ${redirected} th dport set 40001
+    ip6 daddr fd00::100 meta l4proto tcp th dport 6443 ${redirected} th dport set 40001
   }
 `,
   );
