@@ -227,9 +227,8 @@ export class Frontend {
     return this.#counts.clients;
   }
 
-  async endIdle(name: string, limit: IdleLimit): Promise<number> {
-    const backend = this.#backends.get(name);
-    return backend === undefined ? 0 : this.#proxy.endIdle(backend.id, limit);
+  endIdle(backend: string, limit: IdleLimit): Promise<number> {
+    return this.#proxy.endIdle(this.#backends.get(backend)?.id ?? backend, limit);
   }
 
   /** No new client, no more probes; resolves when the last client has gone. */
