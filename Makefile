@@ -241,6 +241,7 @@ bench-lb: root
 	@packaging/setup.sh balancers peers
 	@$(node) --run bundle
 	@$(with_peers) ROUNDS=$(or $(ROUNDS),20) $(node) bench/balancing.ts
+	@$(with_peers) ROUNDS=$(or $(ROUNDS),20) $(node) bench/protocols.ts
 
 bench-relay: tools build
 	@STREAMS=$(or $(STREAMS),1000) RATE=$(or $(RATE),500) $(node) bench/relay.ts

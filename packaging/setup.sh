@@ -242,7 +242,7 @@ tools_of() {
     hosts) echo "$for_the_lab $for_hosts" ;;
     fresh) echo "$for_core_tests $for_packaging $for_roots" ;;
     etcd) echo "$for_the_lab etcd=etcd-server etcdctl=etcd-client" ;;
-    balancers) echo "$for_the_lab wrk=wrk" ;;
+    balancers) echo "$for_the_lab wrk=wrk dnsperf=dnsperf" ;;
     vm) echo "$for_the_lab $for_the_vm" ;;
     windows) echo "$for_the_lab $for_roots" ;;
     *) fail "there is no group $1; the top of packaging/setup.sh lists them" ;;

@@ -30,7 +30,7 @@ export const cpu: Figure = ['cpu s/100k', (it) => it.keepAlive.cpuPer100k, 2];
 export const errors: Figure = ['errors', (it) => it.keepAlive.errors + it.anew.errors, 0];
 
 /** The median, followed by the minimum and maximum. */
-function spread(values: readonly number[], digits: number): string {
+export function spread(values: readonly number[], digits: number): string {
   const known = values.filter((value) => !Number.isNaN(value));
   if (known.length === 0) return '';
   const [low, middle, high] = [0, 0.5, 1].map((q) => quantile(known, q).toFixed(digits));

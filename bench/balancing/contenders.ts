@@ -35,7 +35,10 @@ export const haproxy = haproxyWith('haproxy', 'splice-auto');
 /** The same, made to splice every answer: better for long streams, worse for short answers. */
 export const haproxySplicing = haproxyWith('haproxy, splicing', 'splice-response');
 
-function haproxyWith(name: string, option: string): Contender {
+/** HAProxy in HTTP mode. Like the data path `http`, it tells the servers the client's address. */
+export const haproxyHttp = haproxyWith('haproxy http', 'forwardfor', 'http');
+
+function haproxyWith(name: string, option: string, mode = 'tcp'): Contender {
   return {
     name,
     start: (scene) =>
@@ -48,7 +51,7 @@ function haproxyWith(name: string, option: string): Contender {
   nbthread 2
   maxconn 7500
 defaults
-  mode tcp
+  mode ${mode}
   timeout connect 5s
   timeout client 1h
   timeout server 1h
@@ -61,30 +64,73 @@ ${backends.map((to, at) => `  server s${at} ${to} check\n`).join('')}`,
   };
 }
 
-/** nginx's stream module, one worker per CPU. */
-export const nginxStream: Contender = {
-  name: 'nginx stream',
-  start: (scene) =>
-    startPeer(
-      scene,
-      'nginx',
-      (file) => ['nginx', '-c', file, '-e', 'stderr'],
-      (backends) =>
-        `load_module /usr/lib/nginx/modules/ngx_stream_module.so;
-daemon off; user root; worker_processes 2; worker_rlimit_nofile 20000;
-pid ${join(scene.balancer.directory, 'nginx.pid')}; error_log stderr crit;
-events { worker_connections 16384; }
-stream {
-  upstream service {
-${backends.map((to) => `    server ${to};\n`).join('')}  }
+/** nginx's stream module. */
+export const nginxStream = nginxWith(
+  'nginx stream',
+  (listen, upstream) => `stream {
+  ${upstream} }
   server {
-    listen ${scene.lab.vip}:${SERVICE_PORT} backlog=4096 reuseport;
+    ${listen} backlog=4096 reuseport;
     proxy_pass service; proxy_timeout 1h; tcp_nodelay on;
   }
+}`,
+);
+
+/**
+ * nginx as an HTTP proxy that keeps its connections to the servers, and as a UDP proxy that keeps a
+ * client's session between queries.
+ */
+export const nginxHttpAndUdp = nginxWith(
+  'nginx',
+  (listen, upstream, directory) => `stream {
+  ${upstream} }
+  server { ${listen} udp reuseport; proxy_pass service; proxy_timeout 30s; }
 }
+http {
+  access_log off; keepalive_requests 100000000;
+  client_body_temp_path ${directory}; proxy_temp_path ${directory}; fastcgi_temp_path ${directory};
+  uwsgi_temp_path ${directory}; scgi_temp_path ${directory};
+  ${upstream} keepalive 128; keepalive_requests 100000000; }
+  server {
+    ${listen} backlog=4096 reuseport;
+    location / {
+      proxy_pass http://service; proxy_http_version 1.1; proxy_set_header Connection "";
+      proxy_set_header X-Forwarded-For $remote_addr;
+    }
+  }
+}`,
+);
+
+/**
+ * nginx with one worker per CPU.
+ *
+ * @param blocks gets a `listen` directive and an `upstream` block, both of which it must close
+ */
+function nginxWith(
+  name: string,
+  blocks: (listen: string, upstream: string, directory: string) => string,
+): Contender {
+  return {
+    name,
+    start(scene) {
+      const { directory } = scene.balancer;
+      const listen = `listen ${scene.lab.vip}:${SERVICE_PORT}`;
+      const upstream = (backends: readonly string[]): string =>
+        `upstream service { ${backends.map((to) => `server ${to};`).join(' ')}`;
+      return startPeer(
+        scene,
+        'nginx',
+        (file) => ['nginx', '-c', file, '-e', 'stderr'],
+        (backends) => `load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+daemon off; user root; worker_processes 2; worker_rlimit_nofile 20000;
+pid ${join(directory, 'nginx.pid')}; error_log stderr crit;
+events { worker_connections 16384; }
+${blocks(listen, upstream(backends), directory)}
 `,
-    ),
-};
+      );
+    },
+  };
+}
 
 /** A peer program on the balancing host, which gets the address by hand. */
 async function startPeer(

@@ -7,8 +7,8 @@ import { changeSpec } from '../../test/lab/harness/spec.ts';
 import { type Contender, family } from './contenders.ts';
 import { listening, type Scene, SERVICE_PORT } from './scene.ts';
 
-/** A single member, with one frontend on `dataPath`. */
-export function holdfast(dataPath: string): Contender {
+/** A single member, with a frontend on `dataPath` for each protocol. */
+export function holdfast(dataPath: string, protocols: readonly string[] = ['tcp']): Contender {
   return {
     name: `holdfast ${dataPath}`,
     // They are shared by at least two workers.
@@ -21,7 +21,7 @@ export function holdfast(dataPath: string): Contender {
         kind: 'Cluster',
         spec: {
           vips: [{ address: lab.vip, interface: 'eth0' }],
-          frontends: [frontendOf(scene, dataPath)],
+          frontends: protocols.map((protocol) => frontendOf(scene, dataPath, protocol)),
         },
       };
       const file = join(balancer.directory, 'spec.json');
@@ -58,9 +58,10 @@ export const holdfastRelay: Contender = {
   },
 };
 
-function frontendOf({ lab, servers }: Scene, dataPath: string): object {
+function frontendOf({ lab, servers }: Scene, dataPath: string, protocol = 'tcp'): object {
   return {
-    name: 'service',
+    name: `service-${protocol}`,
+    protocol,
     vip: lab.vip,
     port: SERVICE_PORT,
     dataPath,
