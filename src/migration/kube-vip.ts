@@ -232,7 +232,7 @@ function servicesOf(
     interface: mode.announce === undefined ? link || autoInterface : null,
     ...announced(mode, settings.isOn('svc_election') || settings.isOn('vip_leaderelection')),
     onQuorumLoss: 'keep',
-    ...(settings.isOn('enable_upnp') && { upnp: true }),
+    ...(usesUpnp(settings, remarks) && { upnp: true }),
   };
   const { file, line } = settings.get('svc_enable');
   const legacy = 'lb_class_legacy_handling';
@@ -250,6 +250,18 @@ function servicesOf(
     loadBalancerClass: settings.get('lb_class_name').text || defaultClass,
     isDefault: !settings.isOn('lb_class_only') && !isStrict,
   };
+}
+
+/** kube-vip reads `enableUPNP` before 1.0, and `enable_upnp` since. */
+function usesUpnp(settings: Settings, remarks: Remark[]): boolean {
+  const isOn = settings.isOn('enable_upnp');
+  if (/^v?[1-9]/.test(settings.tag) || !settings.isOn('enableUPNP')) return isOn;
+  const why =
+    'before 0.8.4, kube-vip forwards the ports of all Services; ' +
+    'annotate those that need it with holdfast/upnp=true';
+  if (!/^v?0\.(?:9\.|8\.(?:[4-9]|\d\d))/.test(settings.tag))
+    remarks.push(blocker(settings.get('enableUPNP'), 'enableUPNP', why));
+  return true;
 }
 
 /**

@@ -89,7 +89,7 @@ const retiredIn09 = new Set(['vip_packet', 'vip_cidr']);
 const dependents: readonly (readonly [names: RegExp, on: string])[] = [
   [/^(?:mp)?bgp_|^zebra_/, 'bgp_enable'],
   [/^vip_routing/, 'vip_routingtable'],
-  [/^svc_|^lb_class_|^vip_servicesinterface$|^enable_upnp$/, 'svc_enable'],
+  [/^svc_|^lb_class_|^vip_servicesinterface$|^enable_upnp$|^enableUPNP$/, 'svc_enable'],
   [/^lb_(?:port|fwdmethod)$/, 'lb_enable'],
 ];
 
@@ -146,7 +146,8 @@ export class Settings {
   readonly #place: Place;
   readonly #variables = new Map<string, Variable>();
   readonly #unused = new Set<string>();
-  #tag = '';
+  /** The version of the image, such as `v0.9.2`. It may be empty, or a word like `latest`. */
+  tag = '';
 
   private constructor(place: Place) {
     this.#place = place;
@@ -155,7 +156,7 @@ export class Settings {
   /** The environment overrides flags, as in kube-vip. */
   static ofContainer(container: Field): Settings {
     const settings = new Settings(container.place);
-    settings.#tag = /:(v?\d+\.[^/]*)$/.exec(container.at('image').text)?.[1] ?? '';
+    settings.tag = /:(v?\d+\.[^/]*)$/.exec(container.at('image').text)?.[1] ?? '';
     const words = [...container.at('command').items, ...container.at('args').items];
     // The commands `manager` and `service` hold the control-plane VIP only if `cp_enable` is set.
     // The `start` command of early versions held it by default.
@@ -184,7 +185,7 @@ export class Settings {
   static ofHelmValues({ layers, references }: HelmValues, place: Place): Settings {
     const settings = new Settings(layers[0]?.place ?? place);
     const entries = (key: string): Field[] => layers.flatMap((values) => values.at(key).entries);
-    settings.#tag = entries('image').findLast(({ key }) => key === 'tag')?.text ?? '';
+    settings.tag = entries('image').findLast(({ key }) => key === 'tag')?.text ?? '';
     for (const [name, text] of Object.entries(chartDefaults))
       settings.#set(settings.#place, name, text);
     // The early charts did not turn kube-vip's own load balancer on.
@@ -241,7 +242,7 @@ export class Settings {
         return [note(variable, key, 'unused: kube-vip does not read this variable')];
       const [report, why] = explained.get(key) ?? [blocker, unsupported];
       if (why === hostPrefix && /^\/?(?:32|128|32,128)$/.test(variable.text)) return [];
-      if (retired.has(key) || (retiredIn09.has(key) && !/^v?0\.[0-8]\./.test(this.#tag)))
+      if (retired.has(key) || (retiredIn09.has(key) && !/^v?0\.[0-8]\./.test(this.tag)))
         return [note(variable, key, 'left out: current kube-vip no longer reads this variable')];
       if (why !== hostPrefix) return [report(variable, key, why)];
       // This setting makes kube-vip give the VIP a shorter prefix than Holdfast's /32 or /128. If

@@ -324,6 +324,22 @@ test('a variable that kube-vip does not read is only a note', () => {
   );
 });
 
+test('enableUPNP counts in the versions of kube-vip that read it', () => {
+  const outcome = (tag: string): readonly unknown[] => {
+    const text = servicesOnly
+      .replace('enable_upnp', 'enableUPNP')
+      .replace('image: kube-vip', `image: "kube-vip${tag}"`);
+    const { spec, remarks } = plan(text);
+    const found = remarks.filter(({ what }) => what === 'enableUPNP');
+    return [spec.pools?.[0]?.upnp, ...found.map((it) => (it.blocking ? 'blocks' : it.why))];
+  };
+  for (const tag of [':v0.8.4', ':v0.8.10', ':v0.9.2']) assert.deepEqual(outcome(tag), [true], tag);
+  // These may forward the ports of Services without an annotation.
+  for (const tag of [':v0.6.4', ':v0.8.3', ':latest', ''])
+    assert.deepEqual(outcome(tag), [true, 'blocks'], tag);
+  assert.deepEqual(outcome(':v1.0.0'), [undefined, 'unused: kube-vip does not read this variable']);
+});
+
 test('a repeated peer counts once, unless its settings differ', () => {
   const twice = (as: string): Plan =>
     plan(
