@@ -32,20 +32,24 @@ export async function editSpec(
   edit: SpecEdit,
 ): Promise<ApplySpecResult> {
   let changed: readonly FrontendSpec[] = [];
-  const result = await withAgent(context, options, (agent) => {
-    const operations: SpecOperations = {
-      getSpec: (request) => agent.getSpec(request),
-      applySpec: (request) => applyWithWarnings(context, agent, request),
-    };
-    return applyEditBy(operations, options, (spec) => {
+  const result = await withAgent(context, options, (agent) =>
+    applyEditBy(withWarnings(context, agent), options, (spec) => {
       const edited = edit(spec);
       changed = [...new Set(edited.frontends).difference(new Set(spec.frontends))];
       return edited;
-    });
-  });
+    }),
+  );
   warnOfFrontends(context, changed);
   print(context, options, result, changesText(result, options.dryRun === true));
   return result;
+}
+
+/** The same operations, but an apply prints the leader's warnings. */
+export function withWarnings(context: Context, agent: SpecOperations): SpecOperations {
+  return {
+    getSpec: (request) => agent.getSpec(request),
+    applySpec: (request) => applyWithWarnings(context, agent, request),
+  };
 }
 
 /** Edits the spec. */

@@ -3,15 +3,15 @@
  * numbers.
  */
 import { errorCode, OperatingError } from '../base/errors.ts';
+import { type Fields, isRecord } from '../base/json.ts';
 import { nameOf, readInput } from '../cli-common/input.ts';
 import type { Terminal } from '../cli-common/terminal.ts';
-import { MAX_FRONTENDS, MAX_VIPS } from '../cluster/spec/defaults.ts';
+import { MAX_BACKENDS, MAX_FRONTENDS, MAX_VIPS } from '../cluster/spec/defaults.ts';
+import { itemName } from '../cluster/spec/diff.ts';
 import { MAX_POOLS } from '../cluster/spec/pools.ts';
 import { MAX_PEERS } from '../cluster/spec/routing.ts';
 import type { Mistake, ParsedYaml } from './yaml.ts';
 
-/** The most static backends in all frontends together. One frontend may have 256. */
-const MAX_BACKENDS = 16_384;
 /** The maximum number of mistakes to print. */
 const MAX_SHOWN = 50;
 
@@ -118,8 +118,50 @@ function placed(text: string, parsed: ParsedYaml): Mistake {
   const [path = ''] = /^[^\s:]+(?=: )/.exec(text) ?? [];
   if (!parsed.ok || path === '') return { line: null, text };
   const keys = path === 'document' ? [] : path.split(/[.[\]]+/).filter((key) => key !== '');
-  const [, hint = ''] = hints.find(([pattern]) => pattern.test(text)) ?? [];
-  return { line: parsed.lineOf(keys), text: text + hint };
+  return { line: parsed.lineOf(keys), text: withHint(text) };
+}
+
+function withHint(problem: string): string {
+  return problem + (hints.find(([pattern]) => pattern.test(problem))?.[1] ?? '');
+}
+
+/**
+ * Reports the problems of a spec that has no file, because it was merged from a partial spec and
+ * `live`. Its author cannot see the numbers of its entries, so they are replaced by names. If an
+ * incomplete entry is not in `live`, its name is probably misspelled, and a further line says so.
+ *
+ * @returns any other error as it is
+ */
+export function explainMerged(
+  terminal: Terminal,
+  error: unknown,
+  live: Fields,
+  merged: Fields,
+): unknown {
+  const problems = error instanceof OperatingError && error.facts.problems;
+  if (!Array.isArray(problems)) return error;
+  const notes = new Set<string>();
+  const withNames = (path: string, isIncomplete: boolean): string => {
+    let [value, existing]: unknown[] = [merged, live];
+    return path.replace(/\.(\w+)|\[(\d+)\]/g, (step, field, index, offset) => {
+      const siblings: unknown[] = Array.isArray(existing) ? existing : [];
+      [value, existing] = [Object(value)[field ?? index], Object(existing)[field]];
+      if (field !== undefined || !isRecord(value)) return step;
+      const [name, names] = [itemName(value, index), siblings.map(itemName)];
+      existing = siblings[names.indexOf(name)];
+      const choice = `to change an entry, name one of: ${names.join(', ')}`;
+      if (isIncomplete && existing === undefined && names.length > 0)
+        notes.add(`${path.slice(0, offset)}[${name}]: the cluster has no such entry; ${choice}`);
+      return `[${name}]`;
+    });
+  };
+  const texts = problems.map((problem: string) =>
+    problem.replace(/\bspec(?:\.\w+|\[\d+\])+/g, (path) =>
+      withNames(path, /is missing|needs at least/.test(problem)),
+    ),
+  );
+  const mistakes = [...texts, ...notes].map((text) => ({ line: null, text: withHint(text) }));
+  return refusal(terminal, 'the spec is not valid', 'spec-invalid', mistakes);
 }
 
 /** Hints for mistakes that are not obvious from the value. */

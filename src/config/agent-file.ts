@@ -15,7 +15,11 @@ const header = `# This node's own configuration; \`holdfast init\` or \`holdfast
  * @throws OperatingError `config-missing`, `config-unreadable`, `config-invalid`
  */
 export async function readAgentConfig(path: string): Promise<AgentConfig> {
-  const parsed = await readDocument(path);
+  return agentConfigIn(await readDocument(path), path);
+}
+
+/** @throws OperatingError `config-invalid` */
+export function agentConfigIn(parsed: ParsedYaml, path: string): AgentConfig {
   if (parsed.ok) return parseAgentConfig(parsed.value, path);
   const [mistake = { line: null, text: 'it is malformed' }] = parsed.mistakes;
   const where = mistake.line === null ? '' : ` at line ${mistake.line}`;

@@ -20,7 +20,10 @@ import {
   stringify,
   visit,
   type YAMLError,
+  YAMLMap,
 } from 'yaml';
+import { defined } from '../base/assert.ts';
+import { type Fields, isRecord } from '../base/json.ts';
 import { decodeText } from './text.ts';
 
 /**
@@ -184,6 +187,31 @@ export function formatYaml(value: unknown): string {
   const text = stringify(value);
   if (!strayCharacter.test(text)) return text;
   return stringify(value, { defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' });
+}
+
+/**
+ * Applies JSON merge patches to a mapping that {@link parseYaml} accepts, and keeps its comments.
+ *
+ * With an alias (`*name`) or a merge key (`<<`), one node stands for several values, and an edit
+ * would change them all. So these are first replaced by copies of their values.
+ */
+export function patchYaml(text: string, patches: readonly Fields[]): string {
+  const found = parseAllDocuments(text, parseOptions).find(({ contents }) => isMap(contents));
+  const document: Document = defined(found, 'a mapping');
+  const copy = (node: Node): Node => document.createNode(node.toJS(document));
+  visit(document, { Alias: (_, alias) => copy(alias) });
+  visit(document, { Map: (_, map) => (map.items.some(isMerge) ? copy(map) : undefined) });
+  const apply = (path: readonly string[], value: unknown): void => {
+    if (value === undefined) return;
+    if (value === null) document.deleteIn(path);
+    else if (!isRecord(value)) document.setIn(path, value);
+    else {
+      if (!isMap(document.getIn(path))) document.setIn(path, new YAMLMap());
+      for (const [key, inner] of Object.entries(value)) apply([...path, key], inner);
+    }
+  };
+  for (const patch of patches) apply([], patch);
+  return document.toString();
 }
 
 export function mistakeText({ line, text }: Mistake): string {

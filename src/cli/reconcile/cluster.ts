@@ -13,14 +13,14 @@ import { sameData } from '../../base/same-data.ts';
 import { type Context, type ExitCode, print, withBusyAgent } from '../../cli-common/context.ts';
 import {
   applyEditBy,
-  applyWithWarnings,
   changesText,
   type EditOptions,
   warnOfFrontends,
+  withWarnings,
 } from '../../cli-common/spec-change.ts';
-import type { SpecEdit } from '../../cli-common/spec-edit.ts';
-import type { ApplySpecResult, Operations } from '../../cluster/operations.ts';
+import type { Operations } from '../../cluster/operations.ts';
 import { specBody } from '../../cluster/spec/document.ts';
+import { unlikeFrontends } from '../../cluster/spec/frontend-options.ts';
 import { parseSpecDocument } from '../../cluster/spec/parse.ts';
 import { apiVersion } from '../../cluster/spec/schema.ts';
 import type { Spec } from '../../cluster/spec/spec.ts';
@@ -30,8 +30,9 @@ import { warnOfPool } from '../commands/pool.ts';
 import { type NewVip, obtainVips } from '../commands/vip.ts';
 import { kubeconfigCandidates } from '../kubernetes/kubeconfig.ts';
 import { withDetectedPorts } from '../setup/distribution.ts';
+import { explainMerged } from '../spec-file.ts';
 import { waitForYes } from '../stop-turn.ts';
-import { isAt, missingVips, portsOf, vipsNamedBy, withInitChanges } from './init-changes.ts';
+import { entriesOf, type Init, lacking, missingVips, withInitChanges } from './init-changes.ts';
 import { argumentsSchema, fieldsSchema, optionsOf, readVariables } from './input.ts';
 import { interruptions } from './interruptions.ts';
 import { withPartialSpec } from './partial-spec.ts';
@@ -67,43 +68,43 @@ const variablesSchema = z.strictObject({
     .default([]),
 });
 
-/** The arguments of `init`, parsed. */
-interface Init {
-  readonly before: InitRequest;
-  readonly now: InitRequest;
-  readonly served: InitRequest;
-}
-
 export async function reconcileCluster(
   context: Context,
   options: ClusterOptions,
 ): Promise<ExitCode> {
-  const { initArgs, spec, firstVips, kubeconfig, records } = await readVariables(
-    context,
-    options.file,
-    variablesSchema,
-  );
+  const variables = await readVariables(context, options.file, variablesSchema);
+  const { initArgs, spec, firstVips, kubeconfig, records } = variables;
   const [last = noRecord] = records.toSorted((a, b) => b.generation - a.generation);
   const init = await parseInit(context, last.initArgs, initArgs, firstVips);
   const next = { ...last, initArgs: initArgs ?? last.initArgs, spec: { ...last.spec, ...spec } };
   const record = sameData(next, last) ? last : { ...next, generation: last.generation + 1 };
-  const editWith = (obtained: readonly NewVip[]): SpecEdit => {
-    return (live) => {
-      const changed = init === null ? live : withInitChanges(live, { ...init, obtained });
-      const body = withPartialSpec(specBody(changed), last.spec, spec, entriesOf(init, changed));
-      return specIn({ apiVersion, kind: 'Cluster', spec: body });
-    };
+  const edited = (live: Spec, obtained: readonly NewVip[]): Spec => {
+    const changed = init === null ? live : withInitChanges(live, init, obtained);
+    const kept = init === null ? new Set<string>() : entriesOf(init, changed);
+    const present = specBody(changed);
+    const body = withPartialSpec({ live: present, previous: last.spec, wanted: spec }, kept);
+    try {
+      return parseSpecDocument({ apiVersion, kind: 'Cluster', spec: body }).spec;
+    } catch (error) {
+      throw explainMerged(context.terminal, error, present, body);
+    }
   };
   return withBusyAgent(context, options, async (agent): Promise<ExitCode> => {
-    await untilLeader(context, agent);
-    const live = specIn(await agent.getSpec({ local: false }));
+    const read = async () => parseSpecDocument(await agent.getSpec({ local: false })).spec;
+    const hasLeader = () => read().then(() => ({ ok: true, reason: '' }));
+    await waitForYes(context, LEADER_WITHIN_MS, hasLeader);
+    const live = await read();
     // The preview takes no DHCP lease, because the change may still be refused.
-    const previewEdit = editWith(await newVips(context, init, live, true));
-    const wanted = previewEdit(live);
+    const previewed = await newVips(context, init, live, true);
+    const wanted = edited(live, previewed);
     const harms = options.yes === true ? [] : interruptions(live, wanted);
     const dryRun = options.dryRun === true || harms.length > 0;
-    const edit = dryRun ? previewEdit : editWith(await newVips(context, init, live, false));
-    const result = await apply(context, agent, edit, { ...options, dryRun });
+    const obtained = dryRun ? previewed : await newVips(context, init, live, false);
+    const edit = (current: Spec): Spec => edited(current, obtained);
+    const applying = applyEditBy(withWarnings(context, agent), { ...options, dryRun }, edit);
+    const result = await applying.catch((error) => {
+      throw explainMerged(context.terminal, error, specBody(live), specBody(wanted));
+    });
     await warnOfResult(context, init, live, edit(live));
     const awaitsKubernetes = await lacksKubernetes(context, agent, kubeconfig);
     print(context, options, { ...result, record, awaitsKubernetes }, changesText(result, dryRun));
@@ -114,30 +115,6 @@ export async function reconcileCluster(
       hint: 'repeat it with --yes to confirm',
     });
   });
-}
-
-function specIn(document: unknown): Spec {
-  return parseSpecDocument(document, { unsupportedDataPath: () => null }).spec;
-}
-
-async function untilLeader(context: Context, agent: Operations): Promise<void> {
-  await waitForYes(context, LEADER_WITHIN_MS, async () => {
-    await agent.getSpec({ local: false });
-    return { ok: true, reason: '' };
-  });
-}
-
-function apply(
-  context: Context,
-  agent: Operations,
-  edit: SpecEdit,
-  how: EditOptions,
-): Promise<ApplySpecResult> {
-  const operations: Pick<Operations, 'getSpec' | 'applySpec'> = {
-    getSpec: (request) => agent.getSpec(request),
-    applySpec: (request) => applyWithWarnings(context, agent, request),
-  };
-  return applyEditBy(operations, how, edit);
 }
 
 /** Null if the arguments say nothing about the spec. */
@@ -180,23 +157,6 @@ async function newVips(
   return vips;
 }
 
-/**
- * The paths of the entries that the arguments of `init` describe. The partial spec may adjust such
- * an entry, and the entry must not go when that adjustment is deleted.
- */
-function entriesOf(init: Init | null, spec: Spec): ReadonlySet<string> {
-  if (init === null) return new Set();
-  const vips = vipsNamedBy(init.now, spec).map(({ address }) => address);
-  const frontends = spec.frontends.filter((frontend) =>
-    vips.some((vip) => portsOf(init.served).some((port) => isAt(frontend, vip, port))),
-  );
-  return new Set([
-    ...vips.map((address) => `vips[${address}]`),
-    ...frontends.map(({ name }) => `frontends[${name}]`),
-    ...(init.now.routing?.peers ?? []).map(({ address }) => `bgp.peers[${address}]`),
-  ]);
-}
-
 async function warnOfResult(
   context: Context,
   init: Init | null,
@@ -207,18 +167,8 @@ async function warnOfResult(
     nows.filter((entry) => !olds.some((old) => sameData(old, entry)));
   warnOfFrontends(context, changed(live.frontends, wanted.frontends));
   for (const pool of changed(live.pools, wanted.pools)) await warnOfPool(context, pool);
-  if (init === null) return;
-  const ports = vipsNamedBy(init.now, wanted).flatMap(({ address }) =>
-    portsOf(init.now)
-      .filter((port) => !wanted.frontends.some((frontend) => isAt(frontend, address, port)))
-      .map((port) => `port ${port} on ${address}`),
-  );
-  const lacking = [...missingVips(init.now, wanted).map((text) => `the VIP ${text}`), ...ports];
-  if (lacking.length === 0) return;
-  context.terminal.err(
-    `warning: the cluster lacks ${lacking.join(' and ')}; that stays so, because these arguments ` +
-      'of `init` have not changed\n',
-  );
+  const warnings = [...unlikeFrontends(live, wanted), ...(init ? lacking(init, wanted) : [])];
+  for (const text of warnings) context.terminal.err(`warning: ${text}\n`);
 }
 
 /** Whether Kubernetes is still to be installed behind this cluster's VIP. */

@@ -8,7 +8,6 @@
 import * as z from 'zod';
 import { writeAtomicallySync } from '../../base/atomic-file.ts';
 import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
-import type { Fields } from '../../base/json.ts';
 import {
   type Context,
   type ExitCode,
@@ -50,10 +49,15 @@ export async function reconcileHost(context: Context, options: HostOptions): Pro
   const variables = await readVariables(context, options.file, variablesSchema);
   const paths = pathsOf(options);
   const node = await existingNode(paths);
-  if (node === null) throw noMember();
+  if (node === null) {
+    const message = 'this host has no cluster yet';
+    const hint = 'run `holdfast init` on the first host, or `holdfast join` on the others';
+    throw new OperatingError({ code: 'config-missing', message, hint });
+  }
   const flags = flagsFor(context, node, variables);
   const former = await readInput(context.terminal, paths.config);
-  const edited = editAgentFile(former, paths.config, [settingsOf(flags), variables.agent]);
+  const flagged = { http: { listen: flags.httpListen }, interface: flags.interface };
+  const edited = editAgentFile(former, paths.config, [flagged, variables.agent]);
   for (const text of fixedDifferences(flags, node.config))
     context.terminal.err(`warning: ${text}\n`);
 
@@ -63,8 +67,8 @@ export async function reconcileHost(context: Context, options: HostOptions): Pro
   const restarts = running !== null && changes.length > 0;
   const pending = `(pending: ${changes.join(', ')})`;
   // The variables may still name an interface that the operator has since replaced in the file.
-  if (restarts && edited.movesVips)
-    await confirm(context.terminal, `the VIPs could move to another interface ${pending}`, options);
+  for (const harm of restarts ? edited.harms : [])
+    await confirm(context.terminal, `${harm} ${pending}`, options);
   if (options.dryRun !== true) {
     const turn = restarts ? await awaitTurn(context, options) : null;
     if (turn?.ok === false) throw notSpared(`${turn.reason} ${pending}`);
@@ -93,13 +97,6 @@ function flagsFor(
   return {
     httpListen: joined.httpListen,
     ...optionsOf<HostFlags>(context, registerInit, initArgs),
-  };
-}
-
-function settingsOf({ httpListen, interface: link }: HostFlags): Fields {
-  return {
-    ...(httpListen !== undefined && { http: { listen: httpListen } }),
-    ...(link !== undefined && { interface: link }),
   };
 }
 
@@ -147,12 +144,4 @@ async function restartOrRestore(path: string, former: string): Promise<void> {
       message: `the former settings are back, because with the new ones ${describeError(error)}`,
     });
   }
-}
-
-function noMember(): OperatingError {
-  return new OperatingError({
-    code: 'config-missing',
-    message: 'this host has no cluster yet',
-    hint: 'run `holdfast init` on the first host, or `holdfast join` on the others',
-  });
 }

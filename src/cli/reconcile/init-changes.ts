@@ -8,25 +8,19 @@
  */
 import { ipFamily } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
+import { removeVip } from '../../cli-common/spec-edit.ts';
 import { defaultSpec } from '../../cluster/spec/document.ts';
 import { peerDefaults, withoutAnnouncement } from '../../cluster/spec/routing.ts';
 import type { FrontendSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
 import type { InitRequest } from '../../prepare/init.ts';
 import type { NewVip } from '../commands/vip.ts';
 
-/** The part of the arguments that describes the spec. */
-export type InitSpec = Pick<
-  InitRequest,
-  'vips' | 'vipPort' | 'backendPort' | 'frontends' | 'routing'
->;
-
-export interface InitChange {
-  readonly before: InitSpec;
-  readonly now: InitSpec;
-  /** The addresses for the entries of `--vip` that {@link missingVips} has listed. */
-  readonly obtained: readonly NewVip[];
+/** The arguments of `init`, parsed. */
+export interface Init {
+  readonly before: InitRequest;
+  readonly now: InitRequest;
   /** What a new VIP serves: `now`, with the ports of the distribution that is installed. */
-  readonly served: InitSpec;
+  readonly served: InitRequest;
 }
 
 /** Whether an entry of `--vip`, which is an address, a DNS name or `dhcp`, stands for this VIP. */
@@ -35,25 +29,54 @@ function isNamed({ address, dnsName, dhcp }: NewVip, text: string): boolean {
   return text === address || text === dnsName;
 }
 
-export function vipsNamedBy({ vips }: InitSpec, spec: Spec): VipSpec[] {
+function vipsNamedBy({ vips }: InitRequest, spec: Spec): VipSpec[] {
   return spec.vips.filter((vip) => vips.some((text) => isNamed(vip, text)));
 }
 
 /** The entries of `--vip` for which the spec has no VIP. */
-export function missingVips({ vips }: InitSpec, spec: Spec): string[] {
+export function missingVips({ vips }: InitRequest, spec: Spec): string[] {
   return vips.filter((text) => !spec.vips.some((vip) => isNamed(vip, text)));
 }
 
-export function portsOf({ vipPort, frontends }: InitSpec): number[] {
+function portsOf({ vipPort, frontends }: InitRequest): number[] {
   return [vipPort, ...frontends.map(({ port }) => port)];
 }
 
-export function isAt(frontend: FrontendSpec, vip: string, port: number): boolean {
+function isAt(frontend: FrontendSpec, vip: string, port: number): boolean {
   return frontend.vip === vip && frontend.port === port && frontend.protocol === 'tcp';
 }
 
-export function withInitChanges(live: Spec, change: InitChange): Spec {
-  const { before, now, obtained, served } = change;
+/**
+ * The paths of the entries that the arguments of `init` describe. The partial spec may adjust such
+ * an entry, and the entry must not go when that adjustment is deleted.
+ */
+export function entriesOf(init: Init, spec: Spec): ReadonlySet<string> {
+  const vips = vipsNamedBy(init.now, spec).map(({ address }) => address);
+  const frontends = spec.frontends.filter((frontend) =>
+    vips.some((vip) => portsOf(init.served).some((port) => isAt(frontend, vip, port))),
+  );
+  return new Set([
+    ...vips.map((address) => `.vips[${address}]`),
+    ...frontends.map(({ name }) => `.frontends[${name}]`),
+    ...(init.now.routing?.peers ?? []).map(({ address }) => `.bgp.peers[${address}]`),
+  ]);
+}
+
+/** A warning if the spec lacks a VIP or a port that the arguments name. */
+export function lacking({ now }: Init, spec: Spec): string[] {
+  const ports = vipsNamedBy(now, spec).flatMap(({ address }) =>
+    portsOf(now)
+      .filter((port) => !spec.frontends.some((frontend) => isAt(frontend, address, port)))
+      .map((port) => `port ${port} on ${address}`),
+  );
+  const parts = [...missingVips(now, spec).map((text) => `the VIP ${text}`), ...ports];
+  const why = 'that stays so, because these arguments of `init` have not changed';
+  return parts.length === 0 ? [] : [`the cluster lacks ${parts.join(' and ')}; ${why}`];
+}
+
+/** @param obtained the addresses for the entries of `--vip` that {@link missingVips} has listed */
+export function withInitChanges(live: Spec, init: Init, obtained: readonly NewVip[]): Spec {
+  const { before, now, served } = init;
   // A new DNS name or client ID may stand for a VIP that the cluster has already.
   const vips = live.vips.map((vip) => ({
     ...vip,
@@ -65,7 +88,7 @@ export function withInitChanges(live: Spec, change: InitChange): Spec {
   for (const old of vipsNamedBy(before, live).filter(({ address }) => !kept.includes(address))) {
     const at = added.findIndex(({ address }) => ipFamily(address) === ipFamily(old.address));
     const [successor] = at < 0 ? [] : added.splice(at, 1);
-    spec = successor === undefined ? withoutVip(spec, old) : withSuccessor(spec, old, successor);
+    spec = successor ? withSuccessor(spec, old, successor) : removeVip(old.address)(spec);
   }
   for (const { address } of vipsNamedBy(now, spec)) spec = withPorts(spec, address, before, now);
   spec = withRouting(spec, before, now);
@@ -75,14 +98,6 @@ export function withInitChanges(live: Spec, change: InitChange): Spec {
     spec = withFrontends({ ...spec, vips: [...spec.vips, ...announced] }, fresh.frontends);
   }
   return spec;
-}
-
-function withoutVip(spec: Spec, { address }: VipSpec): Spec {
-  return {
-    ...spec,
-    vips: spec.vips.filter((vip) => vip.address !== address),
-    frontends: spec.frontends.filter(({ vip }) => vip !== address),
-  };
 }
 
 /** A VIP that replaces another takes over its settings and its frontends. */
@@ -113,8 +128,8 @@ function withFrontends(spec: Spec, added: readonly FrontendSpec[]): Spec {
 }
 
 /** Applies the changes to the ports on one VIP. */
-function withPorts(spec: Spec, address: string, before: InitSpec, now: InitSpec): Spec {
-  const frontendsOf = (init: InitSpec): readonly FrontendSpec[] =>
+function withPorts(spec: Spec, address: string, before: InitRequest, now: InitRequest): Spec {
+  const frontendsOf = (init: InitRequest): readonly FrontendSpec[] =>
     defaultSpec({ ...init, vips: [{ address, interface: null }] }).frontends;
   // The names say which frontends correspond: one is the API's, and the others are named by port.
   const [olds, nows] = [frontendsOf(before), frontendsOf(now)];
@@ -135,15 +150,16 @@ function withPorts(spec: Spec, address: string, before: InitSpec, now: InitSpec)
 /** Gives `live` the fields in which `next` differs from `old`. */
 function changedFrontend(live: FrontendSpec, old: FrontendSpec, next: FrontendSpec): FrontendSpec {
   const { members } = next.backends;
+  const { host, ...check } = withChangedFields(live.healthCheck, old.healthCheck, next.healthCheck);
   return {
     ...live,
     port: next.port,
     ...(!sameData(members, old.backends.members) && { backends: { ...live.backends, members } }),
-    ...(!sameData(next.healthCheck, old.healthCheck) && { healthCheck: next.healthCheck }),
+    healthCheck: { ...check, ...(host !== undefined && check.type !== 'tcp' && { host }) },
   };
 }
 
-function withRouting(spec: Spec, before: InitSpec, now: InitSpec): Spec {
+function withRouting(spec: Spec, before: InitRequest, now: InitRequest): Spec {
   if (sameData(before.routing, now.routing)) return spec;
   const { announcement = {}, peers: wanted = [] } = now.routing ?? {};
   const { announcement: formerAnnouncement = {}, peers: former = [] } = before.routing ?? {};

@@ -1,66 +1,136 @@
-/** The changes of the spec that `reconcile cluster` makes only with `--yes`. Pure. */
+/**
+ * The changes that `holdfast reconcile` makes only with `--yes`. Pure.
+ *
+ * `holdfast apply` asks only before it removes something, because its user sees the result at once.
+ * No one watches a run of a configuration tool. So every change counts as a risk to clients, unless
+ * it is listed here as harmless. A new entry of a list has no clients yet, and is harmless too.
+ */
 import { sameData } from '../../base/same-data.ts';
-import { needsConfirmation } from '../../cluster/spec/diff.ts';
-import type { BgpPeerSpec } from '../../cluster/spec/routing.ts';
-import type { FrontendSpec, Spec } from '../../cluster/spec/spec.ts';
+import { allowsAllOf, itemName, needsConfirmation } from '../../cluster/spec/diff.ts';
+import { sessionRestartWarnings } from '../../cluster/spec/graceful-restart.ts';
+import { type BgpPeerSpec, isSameSession, peerScope } from '../../cluster/spec/routing.ts';
+import type { FrontendSpec, PoolSpec, Spec } from '../../cluster/spec/spec.ts';
+import type { AgentConfig } from '../../config/agent-config.ts';
+import type { HookConfig } from '../../config/hooks-config.ts';
+
+export function interruptions(old: Spec, next: Spec): string[] {
+  const peers = entryRisks(old.bgp?.peers, next.bgp?.peers, peerRisks, isSameSession);
+  const paths = risks(old, next, ['memberRepair'], {
+    vips: entryRisks(old.vips, next.vips, (from, to) =>
+      risks(from, to, ['dnsName'], { onConflict: to.onConflict === 'defend' }),
+    ),
+    pools: entryRisks(old.pools, next.pools, poolRisks),
+    frontends: entryRisks(old.frontends, next.frontends, frontendRisks),
+    bgp: peers.map((path) => `.peers${path}`),
+  });
+  return [...needsConfirmation(old, next), ...sessionRestartWarnings(old, next), ...reason(paths)];
+}
+
+function poolRisks(old: PoolSpec, next: PoolSpec): string[] {
+  // `needsConfirmation` objects if one of these ranges or selectors becomes narrower.
+  const ranges = ['addresses', 'namespaces'] as const;
+  const selectors = ['namespaceSelectors', 'serviceSelectors', 'nodeSelectors'] as const;
+  return risks(old, next, [...ranges, ...selectors, 'autoAssign', 'priority', 'rebalance'], {
+    probe: next.probe === false,
+    upnp: next.upnp === true,
+    arp: next.arp === true,
+    onQuorumLoss: next.onQuorumLoss === 'keep',
+    peers: allowsAllOf(next.peers, old.peers),
+  });
+}
+
+/** Any other setting restarts the session on all hosts at once, which withdraws its routes. */
+function peerRisks(old: BgpPeerSpec, next: BgpPeerSpec): string[] {
+  const keepsHosts = allowsAllOf(peerScope(next), peerScope(old));
+  return risks(old, next, ['name'], { hosts: keepsHosts, nodeSelectors: keepsHosts });
+}
+
+function frontendRisks(old: FrontendSpec, next: FrontendSpec): string[] {
+  return risks(old, next, ['prefer'], {
+    // The other schedulers need another data path, or keep a client with its backend.
+    scheduler: [old, next].every((it) => ['round-robin', 'weighted'].includes(it.scheduler)),
+    allowedSources: allowsAllOf(next.allowedSources, old.allowedSources),
+    backends: backendRisks(old.backends, next),
+    healthCheck: risks(old.healthCheck, next.healthCheck, ['intervalMs', 'rise', 'fall'], {
+      timeoutMs: next.healthCheck.timeoutMs > old.healthCheck.timeoutMs,
+    }),
+    http: !!old.http && !!next.http && risks(old.http, next.http, ['terminateKubernetesApi']),
+  });
+}
+
+function backendRisks(old: FrontendSpec['backends'], frontend: FrontendSpec): string[] {
+  const { backends: next, healthCheck, dataPath } = frontend;
+  if (old.members === null && old.static.length === 0) return [];
+  // Without a health check, a wrong new backend would get its share of the clients.
+  const isChecked = healthCheck.type !== 'none';
+  // The first backend that is no member takes `relay` away from the frontend.
+  const mayRelay = old.static.length === 0 && ['auto', 'relay'].includes(dataPath);
+  const mayGrow = next.static.length <= old.static.length || (isChecked && !mayRelay);
+  const active = new Set(next.static.filter((it) => !it.draining).map(itemName));
+  const keepsOne = old.static.some((it) => !it.draining && active.has(itemName(it)));
+  const changed = entryRisks(old.static, next.static, (from, to) =>
+    risks(from, to, ['weight'], { draining: keepsOne || !to.draining }),
+  );
+  return risks(old, next, ['allBackups'], {
+    members: old.members === null && isChecked,
+    drainedMembers: next.drainedMembers.every((it) => old.drainedMembers.includes(it)),
+    static: mayGrow && changed,
+  });
+}
+
+export function agentInterruptions(old: AgentConfig, next: AgentConfig): string[] {
+  const paths = risks(old, next, ['http', 'log', 'preemptDelaySeconds'], {
+    filterServicePorts: old.filterServicePorts !== false || next.filterServicePorts === false,
+    // A switch may disable a port that exceeds its limit.
+    arpRateLimit: (next.arpRateLimit ?? Infinity) < (old.arpRateLimit ?? Infinity),
+    hooks: risks(old.hooks ?? {}, next.hooks ?? {}, [], {
+      acquire: hookRisks(old.hooks?.acquire, next.hooks?.acquire),
+      release: hookRisks(old.hooks?.release, next.hooks?.release),
+    }),
+  });
+  return reason(paths);
+}
+
+/** A hook may be what moves the VIP at a provider, and the agent's restart moves the VIP. */
+function hookRisks(old?: HookConfig, next?: HookConfig): boolean | string[] {
+  if (old === undefined || next === undefined) return old === undefined;
+  const isLonger = next.timeoutSeconds > old.timeoutSeconds;
+  return risks(old, next, ['retries'], { timeoutSeconds: isLonger });
+}
 
 /**
- * `holdfast apply` asks only before it removes something, because its user sees the result at once.
- * No one watches a run of a configuration tool, so this also counts the changes that leave a
- * frontend or an address in place but take it from its clients.
+ * The paths of the changes that are not harmless, such as `.backends.members`.
+ *
+ * @param verdicts whether the change of a further field is harmless, or its parts that are not
  */
-export function interruptions(before: Spec, after: Spec): string[] {
-  const successors = new Map(after.frontends.map((each) => [each.name, each]));
-  const changed = before.frontends.flatMap((frontend) => {
-    const successor = successors.get(frontend.name);
-    const harm = successor && harmOf(frontend, successor);
-    return harm === undefined ? [] : `the frontend ${frontend.name} would ${harm}`;
-  });
-  return [
-    ...needsConfirmation(before, after),
-    ...changed,
-    ...movedAddresses(before, after),
-    ...restartedSessions(before, after),
-  ];
-}
-
-function movedAddresses(before: Spec, after: Spec): string[] {
-  const vips = before.vips
-    .filter((old) =>
-      after.vips.some((it) => it.address === old.address && it.interface !== old.interface),
-    )
-    .map(({ address }) => `the VIP ${address} could move to another interface`);
-  const pools = (before.pools ?? []).flatMap((old) => {
-    const next = after.pools?.find(({ name }) => name === old.name) ?? old;
-    if (next.announce !== old.announce)
-      return `the pool ${old.name} would depend on announce: ${next.announce ?? 'arp'}`;
-    const stays = next.interface === old.interface && sameData(next.interfaces, old.interfaces);
-    return stays ? [] : `the pool ${old.name} could move to another interface`;
-  });
-  return [...vips, ...pools];
-}
-
-/** A changed setting restarts the session on all hosts at once, which withdraws its routes. */
-function restartedSessions(before: Spec, after: Spec): string[] {
-  const settingsOf = ({ name, hosts, nodeSelectors, ...settings }: BgpPeerSpec): object => settings;
-  return (before.bgp?.peers ?? []).flatMap((old) => {
-    const nexts = after.bgp?.peers.filter(({ address }) => address === old.address) ?? [];
-    const isKept = nexts.some((next) => sameData(settingsOf(next), settingsOf(old)));
-    return isKept || nexts.length === 0
-      ? []
-      : `the sessions with the BGP peer ${old.address} would restart`;
+function risks<T extends object>(
+  old: T,
+  next: T,
+  harmless: readonly (keyof T)[],
+  verdicts: Partial<Record<keyof T, boolean | string[]>> = {},
+): string[] {
+  return (Object.keys({ ...old, ...next }) as (keyof T & string)[]).flatMap((field) => {
+    const verdict =
+      sameData(old[field], next[field]) || harmless.includes(field) || verdicts[field];
+    // The document has other names for the durations and for the trust store.
+    const path = `.${field.replace(/Ms$/, '').replace('systemTrust', 'trust')}`;
+    return verdict === true ? [] : (verdict || ['']).map((part) => path + part);
   });
 }
 
-function harmOf(old: FrontendSpec, next: FrontendSpec): string | undefined {
-  if (old.vip !== next.vip || old.port !== next.port || old.protocol !== next.protocol)
-    return `no longer serve ${old.protocol} port ${old.port} of ${old.vip}`;
-  const { members } = old.backends;
-  if (members !== null && members.port !== next.backends.members?.port)
-    return `no longer forward to port ${members.port} of the members`;
-  if (old.dataPath !== next.dataPath) return `change its data path to ${next.dataPath}`;
-  if (old.proxyProtocol !== next.proxyProtocol) return 'change its PROXY protocol';
-  const { allowedSources: allowed } = next;
-  if (allowed === undefined || old.allowedSources?.every((it) => allowed.includes(it))) return;
-  return `serve only clients in ${allowed.join(', ')}`;
+function entryRisks<T>(
+  olds: readonly T[] = [],
+  nexts: readonly T[] = [],
+  risksOf: (old: T, next: T) => string[],
+  isSame = (old: T, next: T): boolean => itemName(old) === itemName(next),
+): string[] {
+  return olds.flatMap((old) => {
+    const next = nexts.find((it) => isSame(old, it));
+    return (next ? risksOf(old, next) : ['']).map((part) => `[${itemName(old)}]${part}`);
+  });
+}
+
+function reason(paths: readonly string[]): string[] {
+  const listed = paths.map((path) => path.slice(1)).join(', ');
+  return listed === '' ? [] : [`clients could be interrupted by changing ${listed}`];
 }

@@ -8,18 +8,16 @@
 import { canonicalIp } from '../../base/ip.ts';
 import { type Fields, isRecord } from '../../base/json.ts';
 import { UsageError } from '../../cli-common/usage.ts';
+import { fieldsForbiddenBy } from '../../cluster/spec/contradictions.ts';
 
-/**
- * How a part of the document is merged. A part without a rule is replaced whole. That includes a
- * `healthCheck`, because the fields that the cluster has for one type are invalid for another.
- */
+/** Every mapping is merged field by field, and a list is replaced whole, unless a rule differs. */
 interface Rule {
-  /** Marks a list, and identifies its entries. */
+  /** Marks a list whose entries are merged, and identifies them. */
   readonly key?: (entry: Fields) => string;
-  /** The rules for the fields of a mapping, or of each entry of a list. */
-  readonly fields?: Readonly<Record<string, Rule>>;
   /** The values for a new entry that differ from the defaults of the spec document. */
   readonly defaults?: Fields;
+  /** Fields that exclude each other. Naming one of them drops the cluster's value of the other. */
+  readonly alternatives?: readonly string[];
 }
 
 const byName = ({ name }: Fields): string => `${name}`;
@@ -31,33 +29,32 @@ function peerKey(peer: Fields): string {
   return `${peer.name ?? [byAddress(peer), ...scope.map((it) => JSON.stringify(it))].join(' ')}`;
 }
 
-const specRule: Rule = {
-  fields: {
-    vips: { key: byAddress },
-    frontends: {
-      key: byName,
-      fields: { backends: { fields: { static: { key: (it) => `${byAddress(it)}:${it.port}` } } } },
-    },
+const rules: Readonly<Record<string, Rule>> = {
+  '.vips': { key: byAddress },
+  '.frontends': { key: byName },
+  '.frontends.backends.static': { key: (it) => `${byAddress(it)}:${it.port}` },
+  '.frontends.healthCheck': { alternatives: ['caFile', 'trust'] },
+  '.frontends.http.backendTls': { alternatives: ['caFile', 'trust'] },
+  '.pools': {
+    key: byName,
     // As with `holdfast pool add`.
-    pools: { key: byName, defaults: { onQuorumLoss: 'keep' } },
-    bgp: { fields: { peers: { key: peerKey } } },
+    defaults: { onQuorumLoss: 'keep' },
+    alternatives: ['interface', 'interfaces'],
   },
+  '.bgp.peers': { key: peerKey },
 };
+const ruleAt = (path: string): Rule => rules[path.replace(/\[.*?\](?=\.|$)/g, '')] ?? {};
+
+/** Paths of entries that stay although they are no longer wanted: `.vips[10.0.0.100]`. */
+type Kept = ReadonlySet<string>;
 
 /**
  * @param previous a top-level key of it counts only if `wanted` has that key too. So a run without
  *   `pools` leaves the pools alone, while `pools: []` removes those that the last run named.
- * @param kept the paths of the entries that stay although they are no longer wanted, such as
- *   `frontends[kube-apiserver]`
  */
-export function withPartialSpec(
-  live: Fields,
-  previous: Fields,
-  wanted: Fields,
-  kept: ReadonlySet<string>,
-): Fields {
+export function withPartialSpec({ live, previous, wanted }: Versions<Fields>, kept: Kept): Fields {
   const named = Object.fromEntries(Object.keys(wanted).map((key) => [key, previous[key]]));
-  return mergedFields({ live, previous: named, wanted }, specRule, '', kept);
+  return mergedFields({ live, previous: named, wanted }, '', kept);
 }
 
 interface Versions<T> {
@@ -74,55 +71,51 @@ const entriesOf = (value: unknown): readonly Fields[] =>
  * Undefined removes the value. A value of the wrong type is passed on, so that the validation of
  * the spec names it.
  */
-function merged(
-  { live, previous, wanted }: Versions<unknown>,
-  rule: Rule | undefined,
-  path: string,
-  kept: ReadonlySet<string>,
-): unknown {
-  if (rule === undefined) return wanted ?? undefined;
-  if (rule.key !== undefined) {
+function merged({ live, previous, wanted }: Versions<unknown>, path: string, kept: Kept): unknown {
+  if (ruleAt(path).key !== undefined) {
     const entries = wanted ?? [];
     if (!Array.isArray(entries) || !entries.every(isRecord)) return wanted;
     const lists = { live: entriesOf(live), previous: entriesOf(previous), wanted: entries };
-    return mergedEntries(lists, { ...rule, key: rule.key }, path, kept);
+    return mergedEntries(lists, path, kept);
   }
-  if (!isRecord(wanted ?? {})) return wanted;
+  // A mapping that was deleted from the variables loses only the fields that they named, except
+  // for `bfd`, whose presence turns BFD on. Null removes a whole mapping, except for those two
+  // whose lists may have entries of other origin.
+  const wasMapping = isRecord(previous) && !path.endsWith('.bfd');
+  const isDeleted =
+    wanted === undefined ? wasMapping : wanted === null && /\.(bgp|backends)$/.test(path);
+  if (!isRecord(wanted) && !isDeleted) return wanted ?? undefined;
   const mappings = { live: fieldsOf(live), previous: fieldsOf(previous), wanted: fieldsOf(wanted) };
-  return mergedFields(mappings, rule, path, kept);
+  const result = mergedFields(mappings, path, kept);
+  return isDeleted && Object.keys(result).length === 0 ? undefined : result;
 }
 
-function mergedFields(
-  { live, previous, wanted }: Versions<Fields>,
-  { fields = {}, defaults = {} }: Rule,
-  path: string,
-  kept: ReadonlySet<string>,
-): Fields {
-  const changed = Object.keys({ ...previous, ...wanted }).map((name) => {
+function mergedFields(versions: Versions<Fields>, path: string, kept: Kept): Fields {
+  const { live, previous, wanted } = versions;
+  const { defaults = {}, alternatives = [] } = ruleAt(path);
+  const result: Record<string, unknown> = { ...live };
+  if (alternatives.some((name) => wanted[name] ?? previous[name]))
+    for (const name of alternatives) delete result[name];
+  // Only a health check has a type. Another type drops the cluster's fields that it forbids.
+  if (wanted.type) for (const name of fieldsForbiddenBy(wanted.type)) delete result[name];
+  for (const name of Object.keys({ ...previous, ...wanted })) {
     const values = { live: live[name], previous: previous[name], wanted: wanted[name] };
-    const rule = Object.hasOwn(fields, name) ? fields[name] : undefined;
-    const value = merged(values, rule, path === '' ? name : `${path}.${name}`, kept);
-    return [name, value ?? defaults[name]] as const;
-  });
-  const all = Object.entries({ ...live, ...Object.fromEntries(changed) });
-  return Object.fromEntries(all.filter(([, value]) => value !== undefined));
+    result[name] = merged(values, `${path}.${name}`, kept) ?? defaults[name];
+  }
+  return Object.fromEntries(Object.entries(result).filter(([, value]) => value !== undefined));
 }
 
-function mergedEntries(
-  { live, previous, wanted }: Versions<readonly Fields[]>,
-  rule: Rule & Required<Pick<Rule, 'key'>>,
-  path: string,
-  kept: ReadonlySet<string>,
-): Fields[] {
-  const { key, defaults = {} } = rule;
+function mergedEntries(lists: Versions<readonly Fields[]>, path: string, kept: Kept): Fields[] {
+  const { live, previous, wanted } = lists;
+  const { key = byName, defaults = {} } = ruleAt(path);
   const byKey = (entries: readonly Fields[]): ReadonlyMap<string, Fields> =>
     new Map(entries.map((entry) => [key(entry), entry]));
   const [lives, formers, wanteds] = [byKey(live), byKey(previous), byKey(wanted)];
   const twice = wanted.find((entry) => wanteds.get(key(entry)) !== entry);
-  if (twice !== undefined) throw new UsageError(`spec.${path} names ${key(twice)} twice`);
+  if (twice !== undefined) throw new UsageError(`spec${path} names ${key(twice)} twice`);
   const named = [...wanteds].map(([id, entry]) => {
     const versions = { live: lives.get(id) ?? defaults, previous: formers.get(id) ?? {} };
-    return mergedFields({ ...versions, wanted: entry }, rule, `${path}[${id}]`, kept);
+    return mergedFields({ ...versions, wanted: entry }, `${path}[${id}]`, kept);
   });
   // The order of backup backends matters. So the wanted entries share out the places that they have
   // in the cluster's list, in their own order, and the other entries keep theirs.

@@ -7,6 +7,7 @@ import { checkOwners, checkSpecRevision, checkUntranslated } from '../requests.t
 import { frontendCache } from '../spec/codec.ts';
 import { diffingSpecs, needsConfirmation } from '../spec/diff.ts';
 import { buildingDocument } from '../spec/document.ts';
+import { countBackends } from '../spec/frontend-options.ts';
 import { sessionRestartWarnings } from '../spec/graceful-restart.ts';
 import { resourcesOf, withoutResources, withResources } from '../spec/ownership.ts';
 import { isLargeDocument, parsingSpec } from '../spec/parse.ts';
@@ -37,7 +38,8 @@ export async function applySpec(
   request: ApplySpecRequest,
 ): Promise<ApplySpecResult> {
   const vipProblem = (address: string) => newVipProblem(ports, address);
-  const options = { ...ports, vipProblem };
+  const formerBackends = countBackends(stateOf(ports).spec.frontends);
+  const options = { ...ports, vipProblem, formerBackends };
   if (isLargeDocument(request.document)) await ports.expectLargeSpec?.();
   const parsed = await inSlices(ports.clock, parsingSpec(request.document, options));
   await refuseUsedVips(ports, parsed.spec);

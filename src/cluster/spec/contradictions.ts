@@ -9,7 +9,7 @@ import { timingProblems } from '../timing/timing.ts';
 import { credentialFields, credentialProblems } from './credentials.ts';
 import { defaultHealthCheck, isKubernetesApi } from './defaults.ts';
 import { dhcpProblems } from './dhcp.ts';
-import { optionProblems, tooManySources } from './frontend-options.ts';
+import { optionProblems, tooManyBackends, tooManySources } from './frontend-options.ts';
 import { gatewayProblems } from './pool-gateway.ts';
 import { interfaceProblems } from './pool-interfaces.ts';
 import { poolOverlaps } from './pools.ts';
@@ -24,6 +24,11 @@ export interface ParseOptions {
   ) => string | null;
   /** Why an address cannot be a VIP on this host; null if it can. If absent, it is not checked. */
   readonly vipProblem?: (address: string) => string | null;
+  /**
+   * Enforces the limit of static backends, given their number in the spec that is replaced. Earlier
+   * releases have stored larger specs, which must stay readable and changeable, but may not grow.
+   */
+  readonly formerBackends?: number;
 }
 
 /** The parsed spec document, with null in place of each item that the schema rejected. */
@@ -63,6 +68,7 @@ export function* contradictions(spec: SoundParts, options: ParseOptions): Work<s
     ...interfaceProblems(spec.pools),
     ...gatewayProblems(spec.pools),
     ...tooManySources(spec.frontends),
+    ...tooManyBackends(spec.frontends, options.formerBackends),
     ...repeated('spec.vips', 'address', spec.vips, (vip) => vip.address),
     ...repeated('spec.frontends', 'name', spec.frontends, (each) => each.name),
     ...repeated(
@@ -153,6 +159,20 @@ export function checkTypeOf({ protocol, healthCheck }: FrontendDraft): HealthChe
   return healthCheck.type ?? (protocol === 'udp' ? 'none' : defaultHealthCheck.type);
 }
 
+/** The fields that a health check of this type cannot have. */
+export function fieldsForbiddenBy(type: unknown): readonly (keyof FrontendDraft['healthCheck'])[] {
+  const forTls = ['caFile', 'trust', 'serverName', ...credentialFields] as const;
+  if (type === 'https') return [];
+  if (type === 'http') return forTls;
+  return [
+    'path',
+    'host',
+    'expectStatus',
+    ...forTls,
+    ...(type === 'none' ? (['port'] as const) : []),
+  ];
+}
+
 function healthCheckProblems(frontendPath: string, frontend: FrontendDraft): string[] {
   const path = `${frontendPath}.healthCheck`;
   const { healthCheck: check, protocol } = frontend;
@@ -162,10 +182,7 @@ function healthCheckProblems(frontendPath: string, frontend: FrontendDraft): str
   if (protocol === 'udp' && isWeb && check.port === undefined) {
     problems.push(`${path}.type: ${type} contradicts ${frontendPath}.protocol: udp`);
   }
-  const forWeb = isWeb ? [] : (['path', 'host', 'expectStatus'] as const);
-  const forTls =
-    type === 'https' ? [] : (['caFile', 'trust', 'serverName', ...credentialFields] as const);
-  for (const key of [...forWeb, ...forTls]) {
+  for (const key of fieldsForbiddenBy(type)) {
     if (check[key] !== undefined)
       problems.push(`${path}.${key}: contradicts ${path}.type: ${type}`);
   }

@@ -3,6 +3,8 @@ import type { HealthCheckSpec } from './spec.ts';
 
 export const MAX_VIPS = 1_024;
 export const MAX_FRONTENDS = 1_024;
+/** The static backends of all frontends together. */
+export const MAX_BACKENDS = 16_384;
 /** Per frontend. */
 export const MAX_STATIC_BACKENDS = 256;
 export const MAX_ALLOWED_SOURCES = 1_024;

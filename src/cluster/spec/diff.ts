@@ -188,7 +188,10 @@ function servesAllOf(next: PoolSpec, pool: PoolSpec): boolean {
  * Whether `next` allows everything that `before` allows. Each is a list of alternatives, and an
  * empty list allows everything.
  */
-function allowsAllOf(next: readonly unknown[] = [], before: readonly unknown[] = []): boolean {
+export function allowsAllOf(
+  next: readonly unknown[] = [],
+  before: readonly unknown[] = [],
+): boolean {
   if (next.length === 0) return true;
   return before.length > 0 && before.every((it) => next.some((each) => sameData(each, it)));
 }
@@ -216,7 +219,8 @@ function flatten(root: string, section: unknown): Map<string, string> {
   return leaves;
 }
 
-function itemName(item: unknown, index: number): string {
+/** What identifies an item of a list to an operator. */
+export function itemName(item: unknown, index = 0): string {
   if (typeof item === 'string') return item;
   if (typeof item !== 'object' || item === null) return String(index);
   if ('name' in item) return String(item.name);

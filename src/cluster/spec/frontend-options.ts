@@ -1,5 +1,7 @@
 /** Validation of PROXY protocol, source allow-lists, backup servers and the check port. */
 import { ipFamily } from '../../base/ip.ts';
+import { sameData } from '../../base/same-data.ts';
+import { MAX_BACKENDS } from './defaults.ts';
 import type { FrontendDraft } from './schema.ts';
 import type { FrontendSpec, HealthCheckSpec, Spec } from './spec.ts';
 
@@ -64,7 +66,6 @@ export function optionProblems(
       `${backup}: ${unsupported}; use auto`,
     ],
     [backupIndex >= 0 && checkType === 'none', `${backup}: ${unchecked}, which detects no failure`],
-    [healthCheck.port !== undefined && checkType === 'none', `healthCheck.port: ${unchecked}`],
   ];
   return rules.flatMap(([isViolated, problem]) => (isViolated ? [`${path}.${problem}`] : []));
 }
@@ -74,6 +75,21 @@ export function tooManySources(frontends: readonly (FrontendDraft | null)[]): st
   if (total <= MAX_ALLOWED_SOURCES_IN_TOTAL) return [];
   const limit = `at most ${MAX_ALLOWED_SOURCES_IN_TOTAL} allowedSources in total`;
   return [`spec.frontends: must have ${limit} (has ${total})`];
+}
+
+export function countBackends(frontends: readonly (FrontendDraft | FrontendSpec | null)[]): number {
+  return frontends.reduce((sum, each) => sum + (each?.backends.static.length ?? 0), 0);
+}
+
+export function tooManyBackends(
+  frontends: readonly (FrontendDraft | null)[],
+  former = Infinity,
+): string[] {
+  const total = countBackends(frontends);
+  if (total <= Math.max(MAX_BACKENDS, former)) return [];
+  return [
+    `spec.frontends: must have at most ${MAX_BACKENDS} static backends in total (has ${total})`,
+  ];
 }
 
 /**
@@ -98,6 +114,31 @@ export function ignoredWeights(frontends: readonly FrontendSpec[]): string[] {
       `frontend ${name} uses round-robin, which ignores the backends' weights; ` +
         'set `scheduler: weighted` with `holdfast apply`',
     ];
+  });
+}
+
+/**
+ * A warning for each frontend of a new VIP whose settings differ from those of the same port on an
+ * older VIP. For example, it would serve the clients that the older one's `allowedSources` bars.
+ */
+export function unlikeFrontends(before: Spec, { frontends }: Spec): string[] {
+  const older = new Set(before.vips.map(({ address }) => address));
+  return frontends.flatMap((added) => {
+    if (older.has(added.vip)) return [];
+    const { port, protocol } = added;
+    const model = frontends.find(
+      (it) => older.has(it.vip) && it.port === port && it.protocol === protocol,
+    );
+    if (model === undefined) return [];
+    const { name, vip, ...settings } = { ...added, ...model };
+    const fields = (Object.keys(settings) as (keyof FrontendSpec)[]).filter(
+      (it) => !sameData(added[it], model[it]),
+    );
+    if (fields.length === 0) return [];
+    return (
+      `the frontend ${added.name} of the new VIP ${added.vip} differs from ${name} in ` +
+      `${fields.join(', ')}; to give it the same settings, name it in the spec too`
+    );
   });
 }
 

@@ -13,7 +13,7 @@ export function validPlan(tools: OldTools): Plan {
   const plan = planOf(tools);
   try {
     const document = specToDocument({ clusterName: 'plan', revision: 0, spec: plan.spec });
-    parseSpecDocument(document, { vipProblem });
+    parseSpecDocument(document, { vipProblem, formerBackends: 0 });
     return plan;
   } catch (error) {
     if (!(error instanceof OperatingError)) throw error;

@@ -1,85 +1,7 @@
-/** What `holdfast reconcile` makes of the variables of the Ansible role. */
+/** What `holdfast reconcile cluster` makes of the variables of the Ansible role. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { editAgentFile } from '../../../src/cli/reconcile/agent-file.ts';
-import { diffSpecs } from '../../../src/cluster/spec/diff.ts';
-import { defaultSpec, specToDocument } from '../../../src/cluster/spec/document.ts';
-import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
-import type { Spec } from '../../../src/cluster/spec/spec.ts';
-import { healthy } from './documents.ts';
-import { command, type Outcome, type WorldOptions } from './world.ts';
-
-const [vip, otherVip] = ['10.0.0.100', '10.0.0.101'];
-
-/** A cluster that `init --vip 10.0.0.100` has created, and the record that the role stores. */
-class Cluster {
-  spec: Spec = defaultSpec({
-    vips: [{ address: vip, interface: null }],
-    vipPort: 6443,
-    backendPort: 6443,
-    frontends: [],
-  });
-  records: unknown[] = [['--vip', vip]];
-  firstVips = vip;
-  agentDelayMs = 0;
-
-  run(line: string, input = ''): Promise<Outcome> {
-    const agent: WorldOptions['agent'] = {
-      status: async () => healthy,
-      getSpec: async () => specToDocument({ clusterName: 'c', revision: 1, spec: this.spec }),
-      applySpec: async ({ document, dryRun }) => {
-        const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
-        const changes = diffSpecs(this.spec, spec);
-        if (!dryRun) this.spec = spec;
-        return { changed: changes.length > 0, revision: 1, changes };
-      },
-    };
-    return command(line.split(' '), { agent, input, agentDelayMs: this.agentDelayMs });
-  }
-
-  async byHand(line: string): Promise<void> {
-    const { code, err } = await this.run(line);
-    assert.equal(code, 0, err);
-  }
-
-  try(args: string, spec: object = {}, flags = ''): Promise<Outcome> {
-    const initArgs = `--for none ${args}`.split(' ');
-    const { records, firstVips } = this;
-    const input = JSON.stringify({ initArgs, spec, records, firstVips });
-    return this.run(`reconcile cluster -f - -o json ${flags}`.trim(), input);
-  }
-
-  /** Also checks that a second run changes nothing. Returns the changes of the first. */
-  async reconcile(args: string, spec: object = {}, flags = ''): Promise<string> {
-    const { code, out, err } = await this.try(args, spec, flags);
-    assert.equal(code, 0, err);
-    const { changes, record } = JSON.parse(out);
-    this.records.push(record);
-    const again = JSON.parse((await this.try(args, spec)).out);
-    assert.deepEqual([again.changes, again.record], [[], record]);
-    return changes.join('\n');
-  }
-
-  /** Checks that the change is made only with `--yes`. */
-  async interrupt(reason: RegExp, args: string, spec: object = {}): Promise<void> {
-    const former = this.spec;
-    const { code, out, err } = await this.try(args, spec);
-    assert.deepEqual([code, this.spec], [1, former]);
-    assert.match(err, reason);
-    assert.ok(JSON.parse(out).changes.length > 0);
-    await this.reconcile(args, spec, '--yes');
-  }
-
-  get frontends(): string[] {
-    return this.spec.frontends.map(
-      (it) => `${it.name} ${it.vip}:${it.port}>${it.backends.members?.port}`,
-    );
-  }
-
-  get pools(): string[] {
-    return (this.spec.pools ?? []).map(({ name }) => name);
-  }
-}
+import { Cluster, otherVip, vip } from './reconciled-cluster.ts';
 
 test('unchanged arguments undo no command', async () => {
   const cluster = new Cluster();
@@ -122,11 +44,11 @@ test('changed ports are applied, and a port that stops serving needs --yes', asy
   await cluster.reconcile(`--vip ${vip} --frontend=80 --for rke2`);
   await cluster.interrupt(/port-9345 would be removed/, `--vip ${vip} --frontend 80`);
   await cluster.interrupt(
-    /no longer serve tcp port 6443/,
+    /frontends\[kube-apiserver\].port/,
     `--vip ${vip} --frontend 80 --vip-port 443`,
   );
   const moved = `--vip ${vip} --frontend 80:https --vip-port 443 --backend-port 7443`;
-  await cluster.interrupt(/no longer forward to port 6443/, moved);
+  await cluster.interrupt(/frontends\[kube-apiserver\].backends.members/, moved);
   assert.deepEqual(cluster.frontends, [
     'kube-apiserver 10.0.0.100:443>7443',
     'web 10.0.0.100:80>80',
@@ -157,8 +79,8 @@ test('a changed BGP argument keeps what commands have set', async () => {
   cluster.spec = { ...cluster.spec, vips, bgp: { peers: [secured, third] } };
 
   const more = `${args},10.0.0.3 --med 5`;
-  assert.equal(await cluster.reconcile(more), `+ vips[${vip}].med: 5`);
-  await cluster.interrupt(/BGP peer 10.0.0.1 would restart/, `${more} --bgp-hold-time 20s`);
+  assert.equal(await cluster.reconcile(more, {}, '--yes'), `+ vips[${vip}].med: 5`);
+  await cluster.interrupt(/bgp.peers\[10.0.0.1\].holdTime,/, `${more} --bgp-hold-time 20s`);
   const peers = [secured, third].map((it) => ({ ...it, holdTimeMs: 20_000 }));
   assert.deepEqual(cluster.spec.bgp?.peers, peers);
   await cluster.interrupt(/would depend on announce: arp/, `--vip ${vip}`);
@@ -171,10 +93,10 @@ test('another way to announce a VIP or a pool needs --yes', async () => {
     pools: [{ name: 'main', addresses: ['10.0.0.200'], ...fields }],
   });
   await cluster.reconcile(args, withPool({}));
-  await cluster.interrupt(/pool main could move/, args, withPool({ interface: 'eth1' }));
-  await cluster.interrupt(/main would depend on announce/, args, withPool({ announce: 'route' }));
+  await cluster.interrupt(/pools\[main\].interface/, args, withPool({ interface: 'eth1' }));
+  await cluster.interrupt(/pools\[main\].announce/, args, withPool({ announce: 'route' }));
   const moved = { vips: [{ address: vip, interface: 'eth1' }] };
-  await cluster.interrupt(/VIP 10.0.0.100 could move to another interface/, args, moved);
+  await cluster.interrupt(/vips\[10.0.0.100\].interface/, args, moved);
 });
 
 test('without a record, a VIP that was removed by a command stays removed', async () => {
@@ -202,7 +124,8 @@ test('pools follow the partial spec, and those of other origin stay', async () =
   await cluster.byHand('pool add mine 10.0.0.250');
   await cluster.reconcile(args, { pools: [{ ...main, spread: true }] });
   assert.equal(cluster.spec.pools?.[1]?.onQuorumLoss, 'keep');
-  assert.equal(await cluster.reconcile(args, { pools: [main] }), '- pools[main].spread: true');
+  const changes = await cluster.reconcile(args, { pools: [main] }, '--yes');
+  assert.equal(changes, '- pools[main].spread: true');
   const smaller = { pools: [{ ...main, addresses: ['10.0.0.200'] }] };
   await cluster.interrupt(/could lose their addresses from the pool main/, args, smaller);
 
@@ -222,14 +145,14 @@ test('a frontend keeps the fields and the backends that are not named', async ()
   });
   const backends = { static: [{ address: '10.0.0.21', port: 6443 }] };
   await cluster.byHand('backend add 10.0.0.22:6443');
-  await cluster.reconcile(args, withApi({ backends, healthCheck: { type: 'tcp' } }));
+  await cluster.reconcile(args, withApi({ backends, healthCheck: { type: 'tcp' } }), '--yes');
   await cluster.byHand('backend drain 10.0.0.21:6443');
-  await cluster.reconcile(args, withApi({ backends }));
+  await cluster.reconcile(args, withApi({ backends }), '--yes');
   const { static: fixed = [], members } = cluster.spec.frontends[0]?.backends ?? {};
   assert.deepEqual([members?.port, ...fixed.map((it) => it.draining)], [6443, false, true]);
 
   const narrowed = withApi({ allowedSources: ['10.0.0.0/24'] });
-  await cluster.interrupt(/would serve only clients in 10.0.0.0\/24/, args, narrowed);
+  await cluster.interrupt(/kube-apiserver\].allowedSources/, args, narrowed);
   assert.equal(await cluster.reconcile(args, { frontends: [] }), '', 'it belongs to `init`');
 });
 
@@ -259,36 +182,146 @@ test('a mistake in the variables is named, and changes nothing', async () => {
   }
 });
 
-const agentFile = `apiVersion: holdfast/v1
-kind: Agent
-node: { id: a, name: n1 }
-cluster: { id: b, name: c }
-advertise: 10.0.0.11:7443
-# The switch allows no more.
-arpRateLimit: 15
-http:
-  listen: 0.0.0.0:7444
-`;
+const withCheck = (name: string, healthCheck: object | null): object => ({
+  frontends: [{ name, healthCheck }],
+});
 
-test('agent.yaml keeps its comments and the settings that are not named', () => {
-  const edit = (...patches: Record<string, unknown>[]) => editAgentFile(agentFile, 'a', patches);
-  assert.deepEqual(edit({ http: { listen: '0.0.0.0' }, log: { level: 'info' } }).changes, []);
-  assert.deepEqual(edit({ hooks: null, log: { level: null } }).changes, []);
-  const { text, changes } = edit({ http: { listen: null } }, { log: { level: 'debug' } });
-  assert.deepEqual(changes, [
-    '~ http.listen: 0.0.0.0:7444 → 127.0.0.1:7444',
-    '~ log.level: info → debug',
-  ]);
-  assert.match(text, /# The switch allows no more.\narpRateLimit: 15/);
-  assert.deepEqual(edit({ arpRateLimit: 20 }).changes, ['~ arpRateLimit: 15 → 20']);
-  assert.deepEqual(edit({ interface: 'eth1' }).changes, ['+ interface: eth1']);
-  const patches = [{ interface: 'eth1' }, { interfaces: { [vip]: 'eth1' } }, { arpRateLimit: 20 }];
-  assert.deepEqual(
-    patches.map((patch) => edit(patch).movesVips),
-    [true, true, false],
+test('a health check keeps the fields that are not named, also when one is deleted', async () => {
+  const cluster = new Cluster();
+  const args = `--vip ${vip} --for rke2`;
+  await cluster.reconcile(args);
+  const path = 'frontends[port-9345].healthCheck';
+  const tuned = withCheck('port-9345', { interval: '3s' });
+  assert.equal(await cluster.reconcile(args, tuned), `~ ${path}.interval: 1s → 3s`);
+  const untuned = { frontends: [{ name: 'port-9345' }] };
+  assert.equal(await cluster.reconcile(args, untuned), `~ ${path}.interval: 3s → 1s`);
+  const reset = await cluster.reconcile(args, withCheck('port-9345', null), '--yes');
+  assert.equal(reset, `- ${path}.port: 6443`);
+});
+
+test('another type of health check drops only the fields that it forbids', async () => {
+  const cluster = new Cluster();
+  const checkAfter = async (fields: object): Promise<string> => {
+    cluster.records = [];
+    await cluster.reconcile(`--vip ${vip}`, withCheck('kube-apiserver', fields), '--yes');
+    const { type, path, port, fall, caFile, tokenFile } =
+      cluster.spec.frontends[0]?.healthCheck ?? {};
+    return [type, path, port, fall, caFile, tokenFile].filter(Boolean).join(' ');
+  };
+  const secured = { path: '/up', port: 81, fall: 5, caFile: '/ca', tokenFile: '/token' };
+  assert.equal(await checkAfter(secured), 'https /up 81 5 /ca /token');
+  assert.equal(await checkAfter({ type: 'http' }), 'http /up 81 5');
+  assert.equal(await checkAfter({ type: 'tcp' }), 'tcp /readyz 81 5');
+  assert.equal(await checkAfter({ type: 'none' }), 'none /readyz 5');
+  const contradictory = withCheck('kube-apiserver', { type: 'tcp', path: '/up' });
+  assert.match((await cluster.try(`--vip ${vip}`, contradictory)).err, /path: contradicts/);
+});
+
+test('a changed argument of init keeps the other fields of a health check', async () => {
+  const cluster = new Cluster();
+  const checks = [
+    { name: 'port-9345', healthCheck: { fall: 5 } },
+    { name: 'port-80', healthCheck: { fall: 6, host: 'shop.example' } },
+  ];
+  const args = `--vip ${vip} --for rke2`;
+  await cluster.reconcile(`${args} --frontend 80:https`, { frontends: checks });
+  await cluster.reconcile(`${args} --frontend 80:tcp --backend-port 7443`, {}, '--yes');
+  const found = cluster.spec.frontends.map(
+    ({ name, healthCheck: { type, port, fall } }) => `${name} ${type} ${port} ${fall}`,
   );
-  const hooks = { acquire: { command: ['/bin/true', 'secret'] } };
-  assert.deepEqual(edit({ hooks }).changes, ['~ hooks: (not shown)']);
-  assert.throws(() => edit({ arpRateLimit: 1 }), /with these settings, a is not valid: arpRate/);
-  assert.throws(() => edit({ advertise: '10.0.0.12' }), /agent.advertise cannot be set/);
+  assert.deepEqual(found.slice(1).sort(), ['port-80 tcp undefined 6', 'port-9345 https 7443 5']);
+});
+
+test('a mapping that turns a feature on goes when it is deleted', async () => {
+  const cluster = new Cluster();
+  const peer = { address: '10.0.0.1', peerAs: 1, localAs: 2 };
+  const web = { name: 'web', vip, port: 80 };
+  const http = { tls: { certFile: '/crt', keyFile: '/key' }, backendTls: { trust: 'none' } };
+  const plain = { bgp: { peers: [peer] }, frontends: [web] };
+  await cluster.reconcile(`--vip ${vip}`, plain);
+  const former = cluster.spec;
+  for (const bfd of [{}, { multiplier: 5 }]) {
+    const frontends = [{ ...web, dataPath: 'http', http, backends: { members: { port: 81 } } }];
+    await cluster.reconcile(
+      `--vip ${vip}`,
+      { bgp: { peers: [{ ...peer, bfd }] }, frontends },
+      '--yes',
+    );
+    assert.ok(cluster.spec.bgp?.peers[0]?.bfd);
+    await cluster.reconcile(`--vip ${vip}`, plain, '--yes');
+    assert.deepEqual(cluster.spec, former);
+  }
+});
+
+test('a pool can list a single interface, and delete that list', async () => {
+  const cluster = new Cluster();
+  const pool = { name: 'main', addresses: ['10.0.0.200'] };
+  await cluster.reconcile(`--vip ${vip}`, { pools: [{ ...pool, interfaces: ['eth1'] }] });
+  const changes = await cluster.reconcile(`--vip ${vip}`, { pools: [pool] }, '--yes');
+  assert.equal(changes, '- pools[main].interface: eth1');
+});
+
+test('a backend on another port needs --yes, and a further backend does not', async () => {
+  const cluster = new Cluster();
+  const args = `--vip ${vip}`;
+  const withBackends = (...ports: number[]): object => ({
+    frontends: [
+      { name: 'web', backends: { static: ports.map((port) => ({ address: '10.0.0.31', port })) } },
+    ],
+  });
+  await cluster.byHand('frontend add web --port 80 --no-members');
+  await cluster.reconcile(args, withBackends(3000));
+  await cluster.interrupt(/web\].backends.static\[10.0.0.31:3000\]/, args, withBackends(3001));
+  await cluster.reconcile(args, withBackends(3001, 3002));
+});
+
+test('a pool that ends the graceful restart of a BGP peer needs --yes', async () => {
+  const cluster = new Cluster();
+  const bgp = { peers: [{ address: '10.0.0.1', peerAs: 1, localAs: 2, gracefulRestart: true }] };
+  await cluster.reconcile(`--vip ${vip}`, { bgp });
+  const pools = [{ name: 'main', addresses: ['10.1.0.0/24'], announce: 'bgp' }];
+  await cluster.interrupt(/restarts all sessions/, `--vip ${vip}`, { bgp, pools });
+});
+
+test('a move of the VIP names the settings that the new VIP lacks, and the name to use', async () => {
+  const cluster = new Cluster();
+  const restricted = (...names: string[]): object => ({
+    frontends: names.map((name) => ({ name, allowedSources: ['10.0.0.0/24'] })),
+  });
+  const [old, both] = [restricted('kube-apiserver'), `--vip ${vip},${otherVip}`];
+  await cluster.reconcile(`--vip ${vip}`, old, '--yes');
+  assert.match(
+    (await cluster.try(both, old, '--dry-run')).err,
+    /^warning: .*kube-apiserver-2 .*differs from kube-apiserver in allowedSources;/,
+  );
+  const alike = restricted('kube-apiserver', 'kube-apiserver-2');
+  assert.equal((await cluster.try(both, alike, '--dry-run')).err, '');
+  await cluster.reconcile(both, old);
+  assert.equal((await cluster.try(both, old)).err, '');
+
+  const { err } = await cluster.try(`--vip ${otherVip}`, old, '--yes');
+  assert.match(err, /frontends\[kube-apiserver\]: .*no such entry.*kube-apiserver-2/);
+  await cluster.reconcile(`--vip ${otherVip}`, restricted('kube-apiserver-2'), '--yes');
+  assert.deepEqual(cluster.spec.frontends[0]?.allowedSources, ['10.0.0.0/24']);
+});
+
+test('all mistakes are listed, with the names of their entries and with hints', async () => {
+  const cluster = new Cluster();
+  await cluster.byHand('pool add main 10.0.0.200');
+  const backends = { static: [{ address: '10.0.0.31', port: 80, weight: 0 }] };
+  const frontends = [
+    { name: 'apiserver', prefer: 'local' },
+    { name: 'kube-apiserver', port: '443', backends },
+  ];
+  const { err } = await cluster.try(`--vip ${vip}`, { frontends });
+  assert.deepEqual(err.split('\n').slice(0, -2), [
+    'spec.frontends[apiserver].vip: is missing',
+    'spec.frontends[apiserver].port: is missing',
+    'spec.frontends[kube-apiserver].port: must be a whole number (is 443): leave out the quotes',
+    'spec.frontends[kube-apiserver].backends.static[10.0.0.31:80].weight: must be 1 to 256 (is 0)',
+    'spec.frontends[apiserver]: the cluster has no such entry; ' +
+      'to change an entry, name one of: kube-apiserver',
+  ]);
+  const misspelled = await cluster.try(`--vip ${vip}`, { pools: [{ name: 'mian', upnp: true }] });
+  assert.match(misspelled.err, /^spec.pools\[mian\]: the cluster has no such entry.*: main$/m);
 });
