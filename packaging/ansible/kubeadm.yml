@@ -1,7 +1,7 @@
 # Takes hosts with a container runtime, kubeadm, kubectl and the kubelet to a cluster behind Holdfast.
 # The group `holdfast` is the control plane, and `workers` has the other nodes.
 #
-#   kubeadm_config      kubeadm's configuration; by default it sets only the first VIP as the endpoint
+#   kubeadm_config      kubeadm's configuration; by default it sets only the endpoint that Holdfast serves
 #   kubeadm_flags       further arguments of `kubeadm init` and `kubeadm join`
 #   kubeadm_manifests   files to apply, such as that of a CNI plugin
 - name: Turn IP forwarding on, which kubeadm requires
@@ -43,11 +43,39 @@
       | map(attribute='inventory_hostname') | list }}
     first: "{{ (servers + groups.holdfast) | first }}"
     joins: "{{ not kubelet_conf.stat.exists and inventory_hostname != first }}"
+    # As in the steps that `holdfast init` prints, the endpoint is the VIP of the API's first frontend,
+    # or that VIP's DNS name. It is empty if there is no such frontend.
+    holdfast_live_spec: "{{ (holdfast_document.stdout | default('{}', true) | from_json).spec | default({'frontends': []}) }}"
+    holdfast_apis: >-
+      {{ holdfast_live_spec.frontends | selectattr('name', 'match', 'kube-apiserver(-[0-9]+)?$') | sort(attribute='name')
+      + holdfast_live_spec.frontends | selectattr('port', 'eq', 6443) | list }}
+    holdfast_endpoint: >-
+      {%- for api in holdfast_apis[:1] -%}
+      {%- set host = (holdfast_live_spec.vips | selectattr('address', 'eq', api.vip) | first).dnsName | default(api.vip) -%}
+      {{ '[' ~ host ~ ']' if ':' in host else host }}:{{ api.port }}
+      {%- endfor -%}
   tasks:
     - name: Find the nodes
       ansible.builtin.stat:
         path: /etc/kubernetes/kubelet.conf
       register: kubelet_conf
+
+    # With --check, there may be no agent to ask.
+    - name: Read Holdfast's spec
+      ansible.builtin.command: holdfast get spec -o json
+      delegate_to: "{{ holdfast_first | default(first) }}"
+      register: holdfast_document
+      check_mode: false
+      changed_when: false
+      failed_when: holdfast_document.rc != 0 and not ansible_check_mode
+      when: is_control_plane | bool and kubeadm_config is not defined
+
+    - name: Check that a new cluster has an endpoint
+      ansible.builtin.assert:
+        that: holdfast_endpoint | default('', true) | length > 0
+        fail_msg: Holdfast has no frontend for the API; add the frontend kube-apiserver, or set kubeadm_config
+        quiet: true
+      when: is_control_plane | bool and kubeadm_config is not defined and not servers and not ansible_check_mode
 
     - name: Write kubeadm's configuration
       ansible.builtin.copy:
@@ -58,7 +86,7 @@
         minimal:
           apiVersion: kubeadm.k8s.io/v1beta4
           kind: ClusterConfiguration
-          controlPlaneEndpoint: "{{ holdfast_arguments[1].split(',') | first }}:6443"
+          controlPlaneEndpoint: "{{ holdfast_endpoint | default('', true) }}"
       diff: false
       when: is_control_plane | bool
 
@@ -88,11 +116,14 @@
       changed_when: applied.stdout | length > 0
       when: inventory_hostname == first
 
+    # From 1.33.12, 1.34.8, 1.35.5 and 1.36.1 on, `kubeadm init phase` replaces the VIP in its default
+    # kubeconfig by this host's API server, which may be down or have another address than kubeadm
+    # guesses. With any other spelling of that path, every version uses the VIP.
     - name: Create a token, and upload the certificates for new control-plane hosts
       ansible.builtin.shell: |
         set -e
         kubeadm token create --ttl 30m --print-join-command
-        kubeadm init phase upload-certs --upload-certs --config {{ config_file }}
+        kubeadm init phase upload-certs --upload-certs --config {{ config_file }} --kubeconfig /etc/kubernetes/./admin.conf
       delegate_to: "{{ first }}"
       run_once: true
       register: invitation
@@ -144,4 +175,4 @@
       ansible.builtin.import_role:
         name: holdfast
         tasks_from: services
-      when: not ansible_check_mode or (kubelet_conf.stat.exists and holdfast_can_reconcile)
+      when: not ansible_check_mode or (kubelet_conf.stat.exists and holdfast_is_running)

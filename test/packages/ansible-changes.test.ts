@@ -125,7 +125,7 @@ test('another interface needs --yes, and a port that is taken is not kept', asyn
     const input = JSON.stringify({ agent });
     return (await host.exec(['holdfast', 'reconcile', 'host', '-f', '-'], { input })).stderr;
   };
-  assert.match(await errorOf({ interface: 'bond0' }), /could move to another interface.*--yes/s);
+  assert.match(await errorOf({ interface: 'bond0' }), /interrupted by changing interface.*--yes/s);
   assert.match(await errorOf({ http: { listen: '0.0.0.0:22' } }), /the former settings are back/);
   assert.equal(await host.sh('cat /etc/holdfast/agent.yaml'), former);
   await holderAmong(hosts, 3);

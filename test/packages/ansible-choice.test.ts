@@ -1,35 +1,24 @@
 /** Which package the Ansible role takes from a directory that has several versions. */
 import assert from 'node:assert/strict';
-import { mkdtempDisposableSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { basename, join } from 'node:path';
+import { basename } from 'node:path';
 import { test } from 'node:test';
-import { root } from '../../packaging/bundle.ts';
-import { must } from '../lab/harness/shell.ts';
+import { LocalAnsible } from './ansible-local.ts';
 
 const versions = ['0.1.0', '0.8.0', '0.10.0', '0.9.0', '0.9.1'];
-const tasks = [
-  { import_tasks: join(root, 'packaging/ansible/roles/holdfast/tasks/choose.yml') },
-  { debug: { msg: 'chose <{{ holdfast_package }}>' } },
-];
 
 async function chosen(manager: string, names: readonly string[], pinned = ''): Promise<string> {
-  using home = mkdtempDisposableSync(join(tmpdir(), 'holdfast-ansible-'));
-  for (const name of names) writeFileSync(join(home.path, name), '');
-  const vars = {
-    holdfast_packages: home.path,
+  using ansible = new LocalAnsible();
+  for (const name of names) ansible.write(name, '');
+  const variables = {
+    holdfast_packages: ansible.path,
     holdfast_version: pinned,
-    ansible_pkg_mgr: manager,
-    ansible_architecture: 'x86_64',
+    ansible_facts: { pkg_mgr: manager, architecture: 'x86_64' },
   };
-  const playbook = join(home.path, 'play.json');
-  writeFileSync(
-    playbook,
-    JSON.stringify([{ hosts: 'localhost', gather_facts: false, vars, tasks }]),
-  );
-  const env = { HOME: home.path, LC_ALL: 'C.UTF-8' };
-  const output = await must(['ansible-playbook', playbook], { env });
-  return basename(/chose <(.*)>/.exec(output)?.[1] ?? assert.fail(output));
+  const playbook = ansible.roleTasks('choose.yml', {
+    debug: { msg: 'chose <{{ holdfast_package }}>' },
+  });
+  const { stdout, stderr } = await ansible.run({ playbook, variables });
+  return basename(/"chose <(.*)>/.exec(stdout)?.[1] ?? assert.fail(stdout + stderr));
 }
 
 const files = versions.flatMap((it) => [`holdfast_${it}_amd64.deb`, `holdfast-${it}-1.x86_64.rpm`]);

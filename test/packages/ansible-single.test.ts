@@ -25,14 +25,61 @@ function play(once: object = {}, ...flags: readonly string[]): Play {
     holdfast_vips: `${lab.vip},${removedVip}`,
     holdfast_packages: packages,
     holdfast_init_args: ['--now'],
+    // On a cluster in use, this would need holdfast_allow_interruption.
+    holdfast_spec: { frontends: [{ name: 'kube-apiserver', healthCheck: { path: '/livez' } }] },
     holdfast_join_args: ['--http-listen', '0.0.0.0:7444'],
   };
   return { groups: { holdfast: lab.hosts }, variables: { ...variables, ...once }, flags };
 }
 
+/** Leaves nftables only in a repository of which apt has no list yet. */
+const withoutNftables = `set -e
+mkdir -p /srv/repository/nftables/DEBIAN /srv/repository/nftables/usr/sbin
+cd /srv/repository
+cp /usr/sbin/nft nftables/usr/sbin
+dpkg -s nftables | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > control
+cp control nftables/DEBIAN
+dpkg-deb --build nftables nftables.deb
+{ cat control; echo Filename: ./nftables.deb; echo Size: $(stat -c %s nftables.deb); } > Packages
+echo SHA256: $(sha256sum < nftables.deb | cut -d ' ' -f 1) >> Packages
+echo 'deb [trusted=yes] file:/srv/repository ./' > /etc/apt/sources.list
+dpkg --purge nftables
+rm -r /var/lib/apt/lists/*`;
+
+/** Holds dpkg's lock, as unattended-upgrades does, until the unit `upgrades` is stopped. */
+async function lockDpkg(): Promise<void> {
+  const program = `import fcntl, signal
+file = open('/var/lib/dpkg/lock-frontend', 'w')
+fcntl.lockf(file, fcntl.LOCK_EX)
+open('/run/locked', 'w')
+signal.pause()`;
+  await host.must(['systemd-run', '--unit', 'upgrades', 'python3', '-c', program]);
+  await until(async () => (await host.exec(['test', '-e', '/run/locked'])).code === 0, {
+    what: 'the lock',
+  });
+}
+
+test('a fresh host without package lists and nftables is served once dpkg is free', async () => {
+  await host.sh(withoutNftables);
+  await lockDpkg();
+  let hasEnded = false;
+  const playing = ansible.run(play()).finally(() => {
+    hasEnded = true;
+  });
+  await until(() => hasEnded || /RETRYING.*Install the package/.test(ansible.log()), {
+    what: 'a wait for the lock',
+    saw: () => ansible.log(),
+  });
+  await host.sh('systemctl stop upgrades');
+  const { code, output } = await playing;
+  assert.equal(code, 0, output);
+  assert.match(output, /RETRYING/);
+  await host.sh('nft --version');
+});
+
 test('a new cluster gets its settings, although --now has started its agent', async () => {
-  await ansible.must(play());
   await host.sh('ss -Hltn | grep -F 0.0.0.0:7444');
+  assert.match(await host.sh('holdfast get spec'), /path: \/livez/);
 });
 
 test('--check passes while the agent is stopped', async () => {

@@ -1,6 +1,6 @@
 /** Runs the playbooks of packaging/ansible on the lab's client host, over SSH. */
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
 import type { Booted } from '../lab/harness/booted.ts';
@@ -63,6 +63,8 @@ export class Ansible {
           ANSIBLE_PRIVATE_KEY_FILE: join(home, 'key'),
           ANSIBLE_REMOTE_USER: 'root',
           ANSIBLE_PIPELINING: 'True',
+          // The default from ansible-core 2.24 on.
+          ANSIBLE_INJECT_FACT_VARS: 'False',
           ANSIBLE_PYTHON_INTERPRETER: '/usr/bin/python3',
           // A shared connection to a host that has lost power must end by itself.
           ANSIBLE_SSH_COMMON_ARGS: '-o ServerAliveInterval=5 -o UserKnownHostsFile=/dev/null',
@@ -79,6 +81,12 @@ export class Ansible {
     assert.doesNotMatch(output, /--token \w|"token": "\w/, 'a secret was printed');
     const recap = [...stdout.matchAll(/^n\d .* changed=(\d+) /gm)];
     return { code, output, changes: recap.map(([, made]) => Number(made)) };
+  }
+
+  /** What all runs have logged so far. */
+  log(): string {
+    const path = this.#lab.logFile('ansible');
+    return existsSync(path) ? readFileSync(path, 'utf8') : '';
   }
 
   async must(play: Play): Promise<Played> {

@@ -33,6 +33,6 @@ holdfast_packages: "{{ playbook_dir }}/../../packages"
 # The inventory hosts that were reset or reinstalled, separated by commas. Each replaces its member.
 holdfast_replace: ""
 # The member that this host replaces. Set it if that was given a `--name`.
-holdfast_member_name: "{{ ansible_nodename }}"
+holdfast_member_name: "{{ ansible_facts.nodename }}"
 # The inventory group of the members.
 holdfast_group: holdfast

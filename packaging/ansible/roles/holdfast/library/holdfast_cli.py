@@ -39,8 +39,10 @@ def main():
     changes = output.get("changes", [])
     if code != 0:
         # A command that fails without an error of its own has put the reason into its output.
-        errors = [line for line in lines if line.startswith("holdfast: ")]
-        message = errors[-1] if errors else (out or err).strip()
+        # An error may refer to a list of mistakes, which comes before it.
+        has_error = any(line.startswith("holdfast: ") for line in lines)
+        errors = [line for line in lines if not line.startswith((WARNING, "waiting: "))]
+        message = "\n".join(errors) if has_error else (out or err).strip()
         if "--yes" in message:
             message += " (the role passes --yes if holdfast_allow_interruption is true)"
         module.fail_json(msg=message, rc=code, changes=changes)

@@ -20,8 +20,6 @@ def main():
     config = read("/etc/holdfast/agent.yaml")
     record = read("/etc/holdfast/ansible.json")
     origin = json.loads(read("/var/lib/holdfast/origin.json") or "{}")
-    program = module.get_bin_path("holdfast")
-    version = program and module.run_command([program, "version", "-o", "json"], check_rc=True)[1]
     other_role = re.search(r"^role:\W*(witness|speaker)", config or "", re.MULTILINE)
     module.exit_json(
         is_member=config is not None,
@@ -32,7 +30,6 @@ def main():
         record=json.loads(record) if config and record else None,
         # Only the host that has created the cluster knows this.
         first_vips=origin.get("vips") if origin.get("command") == "init" else None,
-        version=json.loads(version)["version"] if version else "0",
     )
 
 

@@ -8,10 +8,10 @@
       {%- endfor -%}
   vars:
     found: "{{ query('fileglob', holdfast_packages ~ '/' ~ pattern) }}"
-    debian: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[ansible_architecture] }}"
+    debian: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[ansible_facts.architecture] }}"
     pattern: >-
-      {{ 'holdfast_' ~ (holdfast_version or '*') ~ '_' ~ debian ~ '.deb' if ansible_pkg_mgr == 'apt'
-      else 'holdfast-' ~ (holdfast_version or '*') ~ '-*.' ~ ansible_architecture ~ '.rpm' }}
+      {{ 'holdfast_' ~ (holdfast_version or '*') ~ '_' ~ debian ~ '.deb' if ansible_facts.pkg_mgr == 'apt'
+      else 'holdfast-' ~ (holdfast_version or '*') ~ '-*.' ~ ansible_facts.architecture ~ '.rpm' }}
 
 - name: Check that the package exists
   ansible.builtin.assert:

@@ -15,20 +15,41 @@
     holdfast_is_copied: "{{ not (ansible_check_mode and holdfast_copy.changed) }}"
     holdfast_is_pinned: "{{ holdfast_version | default('', true) | string | length > 0 }}"
 
+# A fresh host may lack nftables, which the package depends on, and the lists in which apt would find
+# it. One repository that fails does not matter if another has nftables, so the installation judges.
+- name: Refresh the package lists
+  ansible.builtin.command:
+    cmd: apt-get update
+    creates: /usr/sbin/nft
+  environment:
+    LC_ALL: C
+  register: holdfast_lists
+  failed_when: false
+  until: holdfast_lists.stderr | default('') is not search(holdfast_apt_is_locked)
+  retries: "{{ holdfast_lock_seconds // 5 }}"
+  delay: 5
+  when: holdfast_is_copied and ansible_facts.pkg_mgr == 'apt'
+
+# The module's lock_timeout does not apply to the installation of a file.
 - name: Install the package with apt
   ansible.builtin.apt:
     deb: "/var/tmp/{{ holdfast_package | basename }}"
     allow_downgrade: "{{ holdfast_is_pinned }}"
+  register: holdfast_apt
+  until: holdfast_apt is not failed or holdfast_apt | string is not search(holdfast_apt_is_locked)
+  retries: "{{ holdfast_lock_seconds // 5 }}"
+  delay: 5
   throttle: 1
-  when: holdfast_is_copied and ansible_pkg_mgr == 'apt'
+  when: holdfast_is_copied and ansible_facts.pkg_mgr == 'apt'
 
 - name: Install the package with dnf
   ansible.builtin.dnf:
     name: "/var/tmp/{{ holdfast_package | basename }}"
     disable_gpg_check: true
+    lock_timeout: "{{ holdfast_lock_seconds }}"
     allow_downgrade: "{{ holdfast_is_pinned }}"
   throttle: 1
-  when: holdfast_is_copied and ansible_pkg_mgr in ['dnf', 'dnf5']
+  when: holdfast_is_copied and ansible_facts.pkg_mgr in ['dnf', 'dnf5']
 
 - name: Install the package with zypper
   ansible.builtin.command:
@@ -36,7 +57,12 @@
   vars:
     install: [zypper, --non-interactive, install, --allow-unsigned-rpm]
     path: "/var/tmp/{{ holdfast_package | basename }}"
+  environment:
+    LC_ALL: C
+    ZYPP_LOCK_TIMEOUT: "{{ holdfast_lock_seconds }}"
   register: holdfast_zypper
+  # These report a success, after which a reboot or a restart is due, or for which a repository was skipped.
+  failed_when: holdfast_zypper.rc not in [0, 102, 103, 106]
   changed_when: "'Nothing to do' not in holdfast_zypper.stdout"
   throttle: 1
-  when: holdfast_is_copied and ansible_pkg_mgr == 'zypper'
+  when: holdfast_is_copied and ansible_facts.pkg_mgr == 'zypper'

@@ -8,20 +8,28 @@
   throttle: 1
   when: holdfast_is_member
 
+# A cluster that this run has created has no clients to interrupt.
 - name: Change the VIPs, frontends and pools
   holdfast_cli:
     argv: [reconcile, cluster, --file, "-"]
     stdin: "{{ holdfast_cluster_variables | combine({'initArgs': holdfast_arguments if holdfast_vips else none}) | to_json }}"
     check_flag: --dry-run
-    confirm: "{{ holdfast_allow_interruption }}"
+    confirm: "{{ holdfast_allow_interruption | bool or holdfast_is_new }}"
   register: holdfast_cluster
   when: inventory_hostname == holdfast_first
 
-# The record comes before the steps for Kubernetes, which can fail although the spec has changed.
-- name: Record the variables
-  ansible.builtin.import_tasks: record.yml
+# The next run removes what this record names and the variables no longer do. Every member has a copy,
+# because any of them may be off then. The record comes before the steps for Kubernetes, which can fail
+# although the spec has changed.
+- name: Record the variables for the next run
+  ansible.builtin.copy:
+    content: "{{ record | to_json(sort_keys=true) }}"
+    dest: /etc/holdfast/ansible.json
+    mode: "0600"
   vars:
     record: "{{ hostvars[holdfast_first].holdfast_cluster.output.record | default({}) }}"
+  diff: false
+  when: not ansible_check_mode and record | length > 0
 
 - name: Report that Kubernetes is missing
   ansible.builtin.debug:

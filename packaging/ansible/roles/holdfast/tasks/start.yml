@@ -5,7 +5,7 @@
     argv: [reconcile, host, --file, "-"]
     stdin: "{{ holdfast_host_variables | to_json }}"
     confirm: "{{ holdfast_is_new and inventory_hostname == holdfast_first }}"
-  when: holdfast_can_reconcile and not holdfast_is_member
+  when: not holdfast_is_member
 
 - name: Start the agent
   ansible.builtin.systemd:

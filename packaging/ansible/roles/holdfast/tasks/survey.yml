@@ -19,15 +19,14 @@
     holdfast_first_vips: "{{ members | map(attribute='first_vips') | select | join(',') }}"
     holdfast_first: "{{ (voters | select('in', ansible_play_batch) | list + voters + groups[holdfast_group]) | first }}"
     holdfast_is_new: "{{ members | length == 0 }}"
-    holdfast_here: "{{ here }}"
     holdfast_is_member: "{{ here.is_member }}"
-    holdfast_can_reconcile: "{{ here.version is version('0.14.0', '>') }}"
+    holdfast_is_running: "{{ here.is_running }}"
     holdfast_arguments: "{{ (['--vip', vips] + holdfast_init_args) | map('string') | list }}"
   vars:
     known: "{{ hostvars[ansible_play_batch[0]].holdfast_survey.results | selectattr('is_member', 'defined') | list }}"
     members: "{{ known | selectattr('is_member') | list }}"
     voters: "{{ known | selectattr('is_voter') | map(attribute='item') | list }}"
-    here: "{{ known | selectattr('item', 'eq', inventory_hostname) | first | default({'is_member': false, 'version': '0'}) }}"
+    here: "{{ known | selectattr('item', 'eq', inventory_hostname) | first | default({'is_member': false, 'is_running': false}) }}"
     vips: "{{ holdfast_vips if holdfast_vips is string else holdfast_vips | join(',') }}"
 
 - name: Name the hosts that did not answer

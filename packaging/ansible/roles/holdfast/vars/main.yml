@@ -10,3 +10,8 @@ holdfast_cluster_variables:
   records: "{{ holdfast_records }}"
 
 holdfast_kubeconfig_args: "{{ ['--kubeconfig', holdfast_kubeconfig] if holdfast_kubeconfig else [] }}"
+
+# How long an installation waits for another one, such as an unattended upgrade.
+holdfast_lock_seconds: 600
+# What apt-get, dpkg and Ansible's module say meanwhile.
+holdfast_apt_is_locked: Could not get lock|locked by another process|Failed to lock
