@@ -67,5 +67,7 @@ function frontendOf({ lab, servers }: Scene, dataPath: string, protocol = 'tcp')
     dataPath,
     backends: { static: servers.map(({ address }) => ({ address, port: SERVICE_PORT })) },
     healthCheck: { type: 'tcp' },
+    // The port is that of the Kubernetes API, for which `http` must be confirmed.
+    ...(dataPath === 'http' && { http: { terminateKubernetesApi: true } }),
   };
 }
