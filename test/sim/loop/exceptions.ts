@@ -2,12 +2,16 @@
  * Where a rule does not hold. Each exception needs a reason why MetalLB or keepalived would fail
  * that client too, or a price that the README states. A false alarm fails no client, and needs a
  * reason why no member can know better. A run of many seeds counts the exceptions.
+ *
+ * Each exception also needs a situation in ../loop-exceptions.test.ts, which shows that a total
+ * outage still breaks a rule there.
  */
 import type { Millis } from '../../../src/base/clock.ts';
+import type { Part } from '../../lab/scenarios/soundness.ts';
 import type { Client, Clients } from './clients.ts';
 import type { Machine } from './machine.ts';
-import type { Rule, Violation } from './rules.ts';
-import { addressesOf, isOn, keyOf, subnetOf } from './scenario.ts';
+import type { Rule, Wrong } from './rules.ts';
+import { addressesOf, damage, isOn, keyOf, subnetOf } from './scenario.ts';
 import type { Site } from './site.ts';
 import type { Steps } from './steps.ts';
 
@@ -22,13 +26,15 @@ export interface Exception {
   readonly reason: string;
   /** It ends by itself, so the run waits for that. The rule's time then starts again. */
   readonly isBrief?: true;
-  readonly applies: (violation: Violation, situation: Situation) => boolean;
+  readonly applies: (wrong: Wrong, situation: Situation) => boolean;
 }
 
 const RESERVATION_MS: Millis = 30_000;
 const LATE_ALARM_MS: Millis = 60_000;
 /** An agent takes a VIP for served once it has seen another member keep it for this long. */
 const CLAIMED_MS: Millis = 10_000;
+/** An edit or a restart can take a VIP from its holder this much later. */
+const SETTLES_MS: Millis = 3_000;
 
 export const exceptions: readonly Exception[] = [
   {
@@ -46,22 +52,33 @@ export const exceptions: readonly Exception[] = [
   },
   {
     name: 'The Service probe cannot compare a holder that does not forward with another node',
-    rules: ['served', 'verdict'],
+    rules: ['served'],
     reason: 'MetalLB has no such probe, and keeps a VIP on any node that does not forward',
-    applies: ({ client }, situation) =>
-      holdersOf(client, situation).some(({ faults }) => faults.has('no-forwarding')) &&
-      !canCompare(client, situation),
+    applies: ({ client }, situation) => hasUncomparedHolder(client, situation),
+  },
+  {
+    name: 'A holder that the Service probe cannot compare causes at most a warning',
+    rules: ['verdict'],
+    reason: 'a NetworkPolicy that rejects the probe looks the same, and MetalLB has no verdict',
+    applies: ({ client, isWarnedOf }, situation) =>
+      client?.failure != null &&
+      hasUncomparedHolder(client, situation) &&
+      (isWarnedOf === true || !isSilenceNoticed(client, situation)),
+  },
+  {
+    name: "Without a quorum, kube-proxy sends a share of the connections to a dead node's pod",
+    rules: ['served'],
+    reason: 'MetalLB leaves the choice of a pod to kube-proxy too',
+    applies: ({ client }, { clients, network }) =>
+      !clients.hasQuorum &&
+      client?.service?.policy === 'Cluster' &&
+      network.servesInPart(client.address ?? ''),
   },
   {
     name: 'A drained member does not stand in for a member that has a fault',
     rules: ['served'],
     reason: 'MetalLB does not announce from a node that the administrator has excluded either',
-    applies: ({ client }, { steps }) =>
-      client?.service != null &&
-      client.candidates.every(({ name }) => steps.isDrained(name)) &&
-      [...steps.faults]
-        .flatMap(({ machines }) => machines)
-        .some(({ name }) => mayHold(client, name)),
+    applies: ({ client }, situation) => client !== undefined && needsStandIn(client, situation),
   },
   {
     name: 'A device blocks the failover of a Service VIP that no agent has seen served',
@@ -70,6 +87,7 @@ export const exceptions: readonly Exception[] = [
     applies: ({ client }, { clients, network }) => {
       const { since = 0, at = 0 } = clients.served.get(client?.address ?? '') ?? {};
       const isBlocked = client?.service != null && network.strays.has(client.address ?? '');
+      if (network.holdersOf(client?.address ?? '').length > 0) return false;
       const isNew = ({ agent }: Machine): boolean => (agent?.startedAt ?? at) > at - CLAIMED_MS;
       return isBlocked && (at - since < CLAIMED_MS || client.candidates.every(isNew));
     },
@@ -78,9 +96,10 @@ export const exceptions: readonly Exception[] = [
     name: 'A retained address that no member can hold is kept while its link may only be away',
     rules: ['served'],
     reason: 'MetalLB takes that address away at once, so the clients of the address fail too',
-    applies: ({ client }, { steps, machines }) => {
+    applies: ({ client }, { steps, machines, network }) => {
       if (client?.service == null || client.candidates.length > 0) return false;
-      const isAnySilent = [...steps.faults].some((fault) => fault.machines.length > 0);
+      if (network.holdersOf(client.address ?? '').length > 0) return false;
+      const isAnySilent = withoutAgent(steps).length > 0;
       // A `Local` Service's pods may all run on nodes that lack a link which other members have.
       const isLinkInUse = machines.some(({ plan }) => isOn(subnetOf(client.address ?? ''), plan));
       return isRetained(client, steps) && (isAnySilent || isLinkInUse);
@@ -153,6 +172,10 @@ export const exceptions: readonly Exception[] = [
   },
 ];
 
+export function excusesOf(wrong: Wrong, situation: Situation): Exception[] {
+  return exceptions.filter((it) => it.rules.includes(wrong.rule) && it.applies(wrong, situation));
+}
+
 function holdersOf(client: Client | undefined, { network }: Situation): Machine[] {
   return network.holdersOf(client?.address ?? '');
 }
@@ -162,8 +185,39 @@ function isRetained(client: Client | undefined, { desired }: Steps): boolean {
   return address !== undefined && !desired.pools.some((it) => addressesOf(it).includes(address));
 }
 
-function mayHold({ service }: Client, host: string): boolean {
-  return service?.policy === 'Cluster' || service?.pods.includes(host) === true;
+/** The members whose agent is down or cut off by a fault. */
+function withoutAgent({ faults }: Steps): Machine[] {
+  return [...faults].flatMap(({ kind, machines }) => {
+    const parts: readonly Part[] = damage[kind];
+    return parts.includes('agent') ? machines : [];
+  });
+}
+
+/** Whether only drained members are left for a VIP that another member should hold. */
+function needsStandIn(client: Client, situation: Situation): boolean {
+  const { steps, clients } = situation;
+  const { service, candidates } = client;
+  const isDrained = ({ name }: Machine): boolean => steps.isDrained(name);
+  if (service === null || candidates.length === 0 || !candidates.every(isDrained)) return false;
+  if (holdersOf(client, situation).length > 0 || hasDroppedVip(client, situation)) return false;
+  const mayHold = ({ name, plan }: Machine): boolean =>
+    plan.isNode && (service.policy === 'Cluster' || service.pods.includes(name));
+  // If all members that may hold the VIP are drained, the leader still chooses one of them.
+  return withoutAgent(steps).some((it) => mayHold(it) && !(isDrained(it) && clients.hasQuorum));
+}
+
+/** Whether a sound member held the VIP last, and nothing has happened that would take it away. */
+function hasDroppedVip(client: Client, { clients, steps }: Situation): boolean {
+  const { at = 0, holders = [] } = clients.served.get(client.address ?? '') ?? {};
+  const changedAt = Math.max(steps.healedAt, clients.editedAt.get(client.name) ?? 0);
+  return client.candidates.some(
+    (it) => holders.includes(it) && Math.max(changedAt, it.agent?.startedAt ?? 0) < at - SETTLES_MS,
+  );
+}
+
+function hasUncomparedHolder(client: Client | undefined, situation: Situation): boolean {
+  const drops = holdersOf(client, situation).some(({ faults }) => faults.has('no-forwarding'));
+  return drops && !canCompare(client, situation);
 }
 
 /** The members that can send probes on the link of the client's VIP. */
@@ -177,11 +231,24 @@ function probersOf(client: Client | undefined, { machines }: Situation): Machine
 
 /** Whether the probe has the members that docs/design/probes.md says it needs. */
 function canCompare(client: Client | undefined, situation: Situation): boolean {
-  const { machines, network, steps } = situation;
-  const [isLocal, address] = [client?.service?.policy === 'Local', client?.address ?? ''];
-  const lacksLink = machines.some(({ plan }) => !isOn(subnetOf(address), plan));
-  if (lacksLink && isRetained(client, steps)) return false;
-  if (isLocal && network.rejectsProbes) return false;
-  const hasReference = client?.candidates.some(({ name }) => !steps.isDrained(name)) === true;
-  return hasReference && probersOf(client, situation).length >= (isLocal ? 3 : 2);
+  const needed = client?.service?.policy === 'Local' ? 3 : 2;
+  return isProbedBy(needed, client, situation) && hasReference(client, situation);
+}
+
+/** Whether the probe runs and no node answers it, so that `status` must warn of the VIP. */
+function isSilenceNoticed(client: Client, situation: Situation): boolean {
+  return isProbedBy(2, client, situation) && !hasReference(client, situation);
+}
+
+function isProbedBy(members: number, client: Client | undefined, situation: Situation): boolean {
+  const { machines, steps, clients } = situation;
+  const lacksLink = machines.some(({ plan }) => !isOn(subnetOf(client?.address ?? ''), plan));
+  if (!clients.hasQuorum || (lacksLink && isRetained(client, steps))) return false;
+  return probersOf(client, situation).length >= members;
+}
+
+/** Whether a node answers the probe. A drained member is probed only for a VIP that it holds. */
+function hasReference(client: Client | undefined, { network, steps }: Situation): boolean {
+  if (client?.service?.policy === 'Local' && network.rejectsProbes) return false;
+  return client?.candidates.some(({ name }) => !steps.isDrained(name)) === true;
 }

@@ -11,6 +11,7 @@ import {
   type Operation,
   type PoolPlan,
   type Scenario,
+  SERVICE_WITHOUT_QUORUM,
 } from './scenario.ts';
 
 /** Most steps follow as soon as the clients are served. Some outlast the slower safeguards. */
@@ -47,6 +48,7 @@ export const stepNames: readonly string[] = [
   ...editNames,
   'revert',
   ...faultKinds,
+  SERVICE_WITHOUT_QUORUM,
   ...new Set(routineNames.flatMap((name) => routines[name]('').map(({ kind }) => kind))),
 ].filter((name, at, all) => all.indexOf(name) === at);
 

@@ -65,6 +65,12 @@ export class Network {
     return null;
   }
 
+  /** Whether the Service's VIP has a holder, and at least some connections reach a live pod. */
+  servesInPart(address: string): boolean {
+    const behind = this.holdersOf(address).map((it) => this.#podsBehind(it, address));
+    return behind.length > 0 && behind.every((it) => typeof it !== 'string' && it.some(isAlive));
+  }
+
   /** Whether the cables and firewalls of two hosts let their agents exchange messages. */
   passes(from: Machine, to: Machine): boolean {
     return [from, to].every((it) => it.isAttached() && !it.faults.has('filtered-ports'));

@@ -15,6 +15,8 @@ export interface Violation {
   readonly client?: Client;
   /** The member whose `status` calls a VIP unserved that is served. */
   readonly alarmedMember?: string;
+  /** Set if a finding names the VIP whose client fails, but leaves the verdict HEALTHY. */
+  readonly isWarnedOf?: boolean;
   /** For how long the rule's subject has been wrong since the last step began or ended. */
   readonly forMs: Millis;
 }
@@ -72,7 +74,8 @@ export function untruths(
     const isCutOff = findings.some(({ code }) => code === 'controller-failing');
     const isPending = client.address === undefined && (isNamed || isCutOff);
     if (isPending || (verdict !== 'healthy' && isNamed)) return [];
-    return [{ rule: 'verdict', client, message: `${name}: ${failure}, but ${says}` }];
+    const message = `${name}: ${failure}, but ${says}`;
+    return [{ rule: 'verdict', client, message, isWarnedOf: isNamed }];
   });
 }
 

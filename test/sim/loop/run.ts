@@ -10,7 +10,7 @@ import { pick } from '../../../src/base/prng.ts';
 import type { Outcome } from '../simulation.ts';
 import type { World } from '../world.ts';
 import { type Client, Clients, concerns } from './clients.ts';
-import { exceptions, type Situation } from './exceptions.ts';
+import { excusesOf, type Situation } from './exceptions.ts';
 import { generate } from './generate.ts';
 import {
   allowedMs,
@@ -230,9 +230,7 @@ class Run {
       const subject = wrong.client?.name ?? '';
       const from = Math.max(before?.get(subject) ?? world.now, this.#changedAt);
       const violation = { ...wrong, forMs: world.now - from };
-      const excuse = exceptions.find(
-        ({ rules, applies }) => rules.includes(wrong.rule) && applies(violation, this.#situation),
-      );
+      const [excuse] = excusesOf(wrong, this.#situation);
       if (excuse !== undefined) {
         world.exercise(excuse.name);
         return excuse.isBrief === true;

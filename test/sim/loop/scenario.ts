@@ -94,6 +94,9 @@ export interface Scenario {
   readonly takenVip: string | undefined;
 }
 
+/** Counted like a step: a Service has had to be served although the quorum was lost. */
+export const SERVICE_WITHOUT_QUORUM = 'service-without-quorum';
+
 export function keyOf({ namespace, name }: ServicePlan): string {
   return `${namespace}/${name}`;
 }

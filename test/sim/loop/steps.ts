@@ -157,9 +157,11 @@ export class Steps {
     }
   }
 
-  /** A command may take effect although it has timed out, so this reads the leader's state. */
+  /** A command may take effect although it has timed out, so this reads the newest state. */
   isDrained(name: string): boolean {
-    const members = this.leader?.host.state()?.members ?? [];
+    const running = this.#site.machines.filter(({ host }) => host.isUp);
+    const newest = this.leader ?? running.toSorted((a, b) => b.host.applied - a.host.applied)[0];
+    const members = newest?.host.state()?.members ?? [];
     return members.some((it) => it.name === name && it.draining);
   }
 

@@ -1,4 +1,4 @@
-/** Faults that the Service control loop has had. See hunt.ts. */
+/** Faults that the Service control loop has had, and promises that it must keep. See hunt.ts. */
 import { FIRST_LOOP_SEED } from '../options.ts';
 import type { Mutant } from './hunt.ts';
 
@@ -87,6 +87,30 @@ export const loop: readonly Mutant[] = [
         file: 'src/cluster/state/former-addresses.ts',
         find: 'RESERVATION_MS = 30_000;',
         replace: 'RESERVATION_MS = 600_000;',
+      },
+    ],
+  },
+  {
+    name: 'loop: Service VIPs end with the quorum',
+    stands: 'rule K1',
+    by: within(500),
+    patches: [
+      {
+        file: 'src/services/holder/keeper.ts',
+        find: "onQuorumLoss === 'keep') ?? [];",
+        replace: 'onQuorumLoss === null) ?? [];',
+      },
+    ],
+  },
+  {
+    name: 'loop: no Service VIP fails over without a quorum',
+    stands: 'rule K3',
+    by: within(3_000),
+    patches: [
+      {
+        file: 'src/services/holder/adoption.ts',
+        find: 'return orphans.map(({ address }) => address);',
+        replace: 'return [];',
       },
     ],
   },
