@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { Child } from '../../test/lab/harness/children.ts';
 import type { Host } from '../../test/lab/harness/host.ts';
 import { must } from '../../test/lab/harness/shell.ts';
+import { DNS_PORT } from './dns.ts';
 import { listening, type Needs, type Scene, SERVICE_PORT } from './scene.ts';
 
 /** It ends with the lab. */
@@ -67,10 +68,10 @@ ${backends.map((to, at) => `  server s${at} ${to} check\n`).join('')}`,
 /** nginx's stream module. */
 export const nginxStream = nginxWith(
   'nginx stream',
-  (listen, upstream) => `stream {
-  ${upstream} }
+  (scene) => `stream {
+  upstream service { ${upstreams(scene, SERVICE_PORT)} }
   server {
-    ${listen} backlog=4096 reuseport;
+    listen ${scene.lab.vip}:${SERVICE_PORT} backlog=4096 reuseport;
     proxy_pass service; proxy_timeout 1h; tcp_nodelay on;
   }
 }`,
@@ -82,17 +83,17 @@ export const nginxStream = nginxWith(
  */
 export const nginxHttpAndUdp = nginxWith(
   'nginx',
-  (listen, upstream, directory) => `stream {
-  ${upstream} }
-  server { ${listen} udp reuseport; proxy_pass service; proxy_timeout 30s; }
+  (scene, directory = scene.balancer.directory) => `stream {
+  upstream dns { ${upstreams(scene, DNS_PORT)} }
+  server { listen ${scene.lab.vip}:${DNS_PORT} udp reuseport; proxy_pass dns; proxy_timeout 30s; }
 }
 http {
   access_log off; keepalive_requests 100000000;
   client_body_temp_path ${directory}; proxy_temp_path ${directory}; fastcgi_temp_path ${directory};
   uwsgi_temp_path ${directory}; scgi_temp_path ${directory};
-  ${upstream} keepalive 128; keepalive_requests 100000000; }
+  upstream service { ${upstreams(scene, SERVICE_PORT)} keepalive 128; keepalive_requests 10000000; }
   server {
-    ${listen} backlog=4096 reuseport;
+    listen ${scene.lab.vip}:${SERVICE_PORT} backlog=4096 reuseport;
     location / {
       proxy_pass http://service; proxy_http_version 1.1; proxy_set_header Connection "";
       proxy_set_header X-Forwarded-For $remote_addr;
@@ -101,34 +102,26 @@ http {
 }`,
 );
 
-/**
- * nginx with one worker per CPU.
- *
- * @param blocks gets a `listen` directive and an `upstream` block, both of which it must close
- */
-function nginxWith(
-  name: string,
-  blocks: (listen: string, upstream: string, directory: string) => string,
-): Contender {
+function upstreams({ servers }: Scene, port: number): string {
+  return servers.map(({ address }) => `server ${address}:${port};`).join(' ');
+}
+
+/** nginx with one worker per CPU. */
+function nginxWith(name: string, blocks: (scene: Scene) => string): Contender {
   return {
     name,
-    start(scene) {
-      const { directory } = scene.balancer;
-      const listen = `listen ${scene.lab.vip}:${SERVICE_PORT}`;
-      const upstream = (backends: readonly string[]): string =>
-        `upstream service { ${backends.map((to) => `server ${to};`).join(' ')}`;
-      return startPeer(
+    start: (scene) =>
+      startPeer(
         scene,
         'nginx',
         (file) => ['nginx', '-c', file, '-e', 'stderr'],
-        (backends) => `load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+        () => `load_module /usr/lib/nginx/modules/ngx_stream_module.so;
 daemon off; user root; worker_processes 2; worker_rlimit_nofile 20000;
-pid ${join(directory, 'nginx.pid')}; error_log stderr crit;
+pid ${join(scene.balancer.directory, 'nginx.pid')}; error_log stderr crit;
 events { worker_connections 16384; }
-${blocks(listen, upstream(backends), directory)}
+${blocks(scene)}
 `,
-      );
-    },
+      ),
   };
 }
 

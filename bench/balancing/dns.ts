@@ -3,7 +3,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Host } from '../../test/lab/harness/host.ts';
 import { failure } from '../../test/lab/harness/shell.ts';
-import { SERVICE_PORT } from './scene.ts';
+
+export const DNS_PORT = 53;
 
 export interface Queries {
   readonly perSecond: number;
@@ -17,7 +18,7 @@ export function startDnsServer(host: Host): void {
     ...['--keep-in-foreground', '--conf-file=/dev/null', '--pid-file=', '--user=root'],
     ...['--no-resolv', '--no-hosts', '--host-record=bench.test,192.0.2.1'],
   ];
-  host.spawn(['dnsmasq', ...options, `--port=${SERVICE_PORT}`], { log: 'dnsmasq' });
+  host.spawn(['dnsmasq', ...options, `--port=${DNS_PORT}`], { log: 'dnsmasq' });
 }
 
 /** dnsperf with 64 sockets, which keep their ports, and 64 queries outstanding. */
@@ -26,7 +27,7 @@ export async function queries(from: Host, address: string, seconds: number): Pro
   writeFileSync(file, 'bench.test A\n');
   const outcome = await from.exec(
     [
-      ...['dnsperf', '-s', address, '-p', `${SERVICE_PORT}`, '-d', file],
+      ...['dnsperf', '-s', address, '-p', `${DNS_PORT}`, '-d', file],
       ...['-c', '64', '-q', '64', '-t', '1', '-l', `${seconds}`],
     ],
     { timeoutMs: seconds * 1_000 + 60_000 },

@@ -5,6 +5,7 @@ import { carriedBy } from '../../test/lab/harness/agent-view.ts';
 import { Cluster } from '../../test/lab/harness/cluster.ts';
 import { changeSpec } from '../../test/lab/harness/spec.ts';
 import { type Contender, family } from './contenders.ts';
+import { DNS_PORT } from './dns.ts';
 import { listening, type Scene, SERVICE_PORT } from './scene.ts';
 
 /** A single member, with a frontend on `dataPath` for each protocol. */
@@ -59,13 +60,14 @@ export const holdfastRelay: Contender = {
 };
 
 function frontendOf({ lab, servers }: Scene, dataPath: string, protocol = 'tcp'): object {
+  const port = protocol === 'udp' ? DNS_PORT : SERVICE_PORT;
   return {
     name: `service-${protocol}`,
     protocol,
     vip: lab.vip,
-    port: SERVICE_PORT,
+    port,
     dataPath,
-    backends: { static: servers.map(({ address }) => ({ address, port: SERVICE_PORT })) },
+    backends: { static: servers.map(({ address }) => ({ address, port })) },
     healthCheck: { type: 'tcp' },
     // The port is that of the Kubernetes API, for which `http` must be confirmed.
     ...(dataPath === 'http' && { http: { terminateKubernetesApi: true } }),
