@@ -13,11 +13,13 @@ export function reportOf(
   { name, address, port }: DesiredBackend,
   index: number,
 ): BackendReport | undefined {
+  const isServer = (each: BackendReport | undefined): boolean =>
+    each?.port === port && each.address === address;
   const matches = (each: BackendReport | undefined): boolean =>
-    each?.port === port && each.name === name && each.address === address;
-  return matches(report?.backends[index])
-    ? report?.backends[index]
-    : report?.backends.find(matches);
+    isServer(each) && each?.name === name;
+  if (matches(report?.backends[index])) return report?.backends[index];
+  // A server that has just been renamed has its former name until the next report.
+  return report?.backends.find(matches) ?? report?.backends.find(isServer);
 }
 
 type Inputs = readonly [FrontendReport['backends'] | undefined, ForwardPlan | undefined];

@@ -681,6 +681,18 @@ suite('dataPath auto', () => {
   });
 });
 
+test('a renamed server is not shown as down until the worker reports its new name', async () => {
+  const world = new World();
+  await world.begin(ASKED);
+  await world.report(ASKED);
+  const backends = BACKENDS.map((each) => ({ ...each, name: `web/${each.address}` }));
+
+  world.controller.set({ frontends: [{ ...ASKED, backends }] });
+
+  const states = world.controller.view()[0]?.backends.map(({ state }) => state);
+  assert.deepEqual(states, ['up', 'up', 'up']);
+});
+
 suite('prefer: local', () => {
   const PREFERS = frontendOf(BACKENDS, { dataPath: 'nftables', prefer: 'local' });
   const HOME = new Set(['127.0.0.1', '10.0.0.12']);
