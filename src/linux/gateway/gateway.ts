@@ -108,5 +108,5 @@ function admitRoutedClients({ interface: link, gateway, isNodeLink }: GatewayRou
   // Our routing rules tell a client's request from the kernel's reverse-path check of it by their
   // input interfaces. If pods are reached over the gateway's link, those interfaces are the same,
   // so `rp_filter` must be loose instead.
-  if (isNodeLink) setLooseRpFilter([{ address: gateway, interface: link }]);
+  if (isNodeLink) setLooseRpFilter([{ address: gateway, interface: link }], true);
 }
