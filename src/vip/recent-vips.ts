@@ -3,18 +3,42 @@
  *
  * Suppose that a printer has been given the VIP's address, and that the holder n1 dies. n2 has seen
  * n1 answer for the VIP seconds ago, so clients rely on the VIP, and n2 claims it in spite of the
- * printer. If the cluster starts after a week instead, the address may be the printer's by right.
+ * printer. If the cluster has been down for minutes instead, an operator may have given the address
+ * to another host, and a claim would make two holders.
  *
  * The times are also kept in a file, because the only voter of a cluster has no other member to
  * observe after a restart.
  */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 
-/** How long a VIP counts as recently held. That is long enough for most hosts to reboot. */
-export const RECENT_MS: Millis = 300_000;
-const SAVE_EVERY_MS: Millis = 30_000;
+/** How long a VIP counts as recently held. That covers an election, or the restart of an agent. */
+export const RECENT_MS: Millis = 60_000;
+/** A holder announces only 32 VIPs in 10 s, so each of many VIPs must count for longer. */
+const RECENT_PER_VIP_MS: Millis = 400;
+const SAVE_EVERY_MS: Millis = 10_000;
 /** A VIP that is not in the file yet is saved after this time, when its claim is over. */
 const SAVE_NEW_MS: Millis = 100;
+
+/** A time by both clocks. */
+export interface Moment {
+  readonly at: Millis;
+  readonly wallMs: Millis;
+}
+
+/** The present, or the saved time `wallMs`. A time in the future counts as long ago. */
+export function momentOf(clock: Clock, wallMs = clock.wallNow()): Moment {
+  const ageMs = clock.wallNow() - wallMs;
+  return { at: ageMs >= 0 ? clock.now() - ageMs : Number.NEGATIVE_INFINITY, wallMs };
+}
+
+/**
+ * The monotonic clock stops while a machine is suspended, and the wall clock can be set back. So
+ * the clock by which more time has passed decides.
+ */
+export function ageOf(clock: Clock, moment: Moment | undefined): Millis {
+  if (moment === undefined) return Number.POSITIVE_INFINITY;
+  return Math.max(clock.now() - moment.at, clock.wallNow() - moment.wallMs);
+}
 
 export interface RecentVipsDeps {
   readonly clock: Clock;
@@ -26,29 +50,29 @@ export interface RecentVipsDeps {
 /** Invariant: once a VIP was noted, a save is scheduled until none is recent, or until `stop`. */
 export class RecentVips {
   readonly #deps: RecentVipsDeps;
-  /** By VIP, when it was last known to be the cluster's, on the monotonic clock. */
-  readonly #notedAt = new Map<string, Millis>();
+  readonly #vipCount: () => number;
+  /** By VIP, when it was last known to be the cluster's. */
+  readonly #notedAt = new Map<string, Moment>();
   #timer: Timer | null = null;
 
-  constructor(deps: RecentVipsDeps) {
+  constructor(deps: RecentVipsDeps, vipCount: () => number) {
     this.#deps = deps;
+    this.#vipCount = vipCount;
     for (const line of deps.recentFile?.read()?.split('\n') ?? []) {
       const [address = '', wallMs] = line.split(' ');
-      const ageMs = deps.clock.wallNow() - Number(wallMs);
-      if (ageMs >= 0) this.#notedAt.set(address, deps.clock.now() - ageMs);
+      this.#notedAt.set(address, momentOf(deps.clock, Number(wallMs)));
     }
   }
 
   has(address: string): boolean {
-    const at = this.#notedAt.get(address);
-    return (
-      this.#deps.holds(address) || (at !== undefined && this.#deps.clock.now() - at < RECENT_MS)
-    );
+    const recentMs = Math.max(RECENT_MS, this.#vipCount() * RECENT_PER_VIP_MS);
+    const { clock, holds } = this.#deps;
+    return holds(address) || ageOf(clock, this.#notedAt.get(address)) < recentMs;
   }
 
   note(address: string): void {
     if (this.#timer === null || !this.#notedAt.has(address)) this.#saveAfter(SAVE_NEW_MS);
-    this.#notedAt.set(address, this.#deps.clock.now());
+    this.#notedAt.set(address, momentOf(this.#deps.clock));
   }
 
   stop(): void {
@@ -56,20 +80,20 @@ export class RecentVips {
   }
 
   #saveAfter(delayMs: Millis): void {
+    const { clock } = this.#deps;
+    const dueAt = clock.now() + delayMs;
     this.#timer?.cancel();
-    this.#timer = this.#deps.clock.after(delayMs, () => this.#save());
+    this.#timer = clock.after(delayMs, () => this.#save(clock.now() - dueAt > SAVE_EVERY_MS));
   }
 
-  #save(): void {
+  /** @param hasStalled the fence has then closed long ago, even if `holds` does not say so yet */
+  #save(hasStalled: boolean): void {
     const { clock, holds, recentFile } = this.#deps;
-    const [now, wallMs] = [clock.now(), clock.wallNow()];
     for (const address of this.#notedAt.keys()) {
-      if (holds(address)) this.#notedAt.set(address, now);
+      if (holds(address) && !hasStalled) this.#notedAt.set(address, momentOf(clock));
       else if (!this.has(address)) this.#notedAt.delete(address);
     }
-    const lines = [...this.#notedAt].map(
-      ([vip, at]) => `${vip} ${Math.floor(wallMs - now + at)}\n`,
-    );
+    const lines = [...this.#notedAt].map(([vip, { wallMs }]) => `${vip} ${Math.floor(wallMs)}\n`);
     recentFile?.write(lines.join(''));
     this.#timer = null;
     if (lines.length > 0) this.#saveAfter(SAVE_EVERY_MS);

@@ -42,7 +42,7 @@ export const vipCodes = {
     scope: 'host',
     sharedBy: 'leader',
     meaning: 'Another host uses or has claimed a control-plane VIP.',
-    remedy: anywhere(`find that host and remove the address from it; ${unlessRolledBack}`),
+    remedy: anywhere(`remove the address from that host or from the spec; ${unlessRolledBack}`),
   },
   'vip-unmanaged': {
     severity: 'degraded',

@@ -14,7 +14,7 @@ import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import type { AnnounceLink, Link, Urgency } from '../../vip/ports.ts';
-import { RECENT_MS } from '../../vip/recent-vips.ts';
+import { ageOf, type Moment, momentOf, RECENT_MS } from '../../vip/recent-vips.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
@@ -33,7 +33,7 @@ const CLAIM_PER_VIP_MS: Millis = 250;
 interface ClaimProbesDeps {
   readonly clock: Clock;
   readonly selfId: NodeId;
-  readonly inherited?: readonly string[];
+  readonly inherited?: ReadonlyMap<string, Moment>;
   readonly link: AnnounceLink;
   readonly linkOf: (entry: Entry) => Link | undefined;
   readonly shared: Pick<SharedRounds, 'claimOf'>;
@@ -42,26 +42,41 @@ interface ClaimProbesDeps {
 export class ClaimProbes {
   readonly #deps: ClaimProbesDeps;
   /** By VIP, when another member or this host's previous agent was last known to serve it. */
-  readonly #servedAt: Map<string, Millis>;
+  readonly #servedAt: Map<string, Moment>;
   #state = emptyState;
   /** Since when the assignments have been unchanged and current. Infinite without a grant. */
   #since = Number.POSITIVE_INFINITY;
+  /** The last renewal of this host's grant. The assignments say nothing about any later time. */
+  #renewedAt: Moment | undefined;
 
   constructor(deps: ClaimProbesDeps) {
     this.#deps = deps;
-    this.#servedAt = new Map(deps.inherited?.map((vip) => [vip, deps.clock.now()]));
+    this.#servedAt = new Map(deps.inherited);
   }
 
   /** Whether a claim of the VIP is a failover, which a device's answer does not prevent. */
   wasServed(address: string): boolean {
-    const at = this.#servedAt.get(address);
-    return at !== undefined && this.#deps.clock.now() - at < RECENT_MS;
+    return ageOf(this.#deps.clock, this.#servedAt.get(address)) < RECENT_MS;
+  }
+
+  /**
+   * Call for each grant. After a time without grants, as without a quorum or after a stall, the
+   * owners may be gone, so the assignments must last anew before they count.
+   */
+  noteRenewal(): void {
+    const { clock } = this.#deps;
+    const { grantMs } = this.#state.services ?? noServices;
+    if (ageOf(clock, this.#renewedAt) > grantMs + CLAIM_MS) {
+      this.#noteServed();
+      this.#since = Math.max(this.#since, clock.now());
+    }
+    this.#renewedAt = momentOf(clock);
   }
 
   follow(state: ClusterState, hasGrant: boolean): void {
     const now = this.#deps.clock.now();
     const { allocations, assignments } = state.services ?? noServices;
-    this.#noteServed(now);
+    this.#noteServed();
     // An edit may put a VIP on another link, where its claim is a first claim again.
     const moved = movedPools(this.#state.spec, state.spec);
     for (const vip of this.#servedAt.keys()) {
@@ -81,13 +96,15 @@ export class ClaimProbes {
    * An owner that is absent or refuses its VIP soon loses it, so a lasting assignment shows that
    * the VIP is served. That is not so in a shared pool, where the other cluster may serve the VIP.
    */
-  #noteServed(now: Millis): void {
+  #noteServed(): void {
+    const seen = this.#renewedAt;
     const { spec, services: { allocations, assignments, grantMs } = noServices } = this.#state;
-    if (now - this.#since < grantMs + CLAIM_MS + assignments.size * CLAIM_PER_VIP_MS) return;
+    const lastingMs = grantMs + CLAIM_MS + assignments.size * CLAIM_PER_VIP_MS;
+    if (seen === undefined || seen.at - this.#since < lastingMs) return;
     const shared = new Set(spec.pools?.filter((it) => it.shared).map(({ name }) => name));
     for (const [vip, { owner, revoked }] of assignments) {
       const isShared = shared.has(allocations.get(vip)?.pool ?? '');
-      if (!revoked && !isShared && owner !== this.#deps.selfId) this.#servedAt.set(vip, now);
+      if (!revoked && !isShared && owner !== this.#deps.selfId) this.#servedAt.set(vip, seen);
     }
   }
 

@@ -40,6 +40,7 @@ import type {
   VipPlacement,
 } from '../../vip/ports.ts';
 import { quiet } from '../../vip/quiet-log.ts';
+import type { Moment } from '../../vip/recent-vips.ts';
 import type { Responder } from '../../vip/responder.ts';
 import { responderTable } from '../../vip/responder-table.ts';
 import { adoptionOrder } from './adoption.ts';
@@ -91,8 +92,8 @@ export interface GrantedVipsDeps {
    * VIPs, and this agent's responder is not attached yet. See takeover.ts.
    */
   readonly isTakingOver?: () => boolean;
-  /** The sole VIPs that the previous agent has left recently. */
-  readonly inherited?: readonly string[];
+  /** The sole VIPs that the previous agent has left, and when. */
+  readonly inherited?: ReadonlyMap<string, Moment>;
   /**
    * Whether this host's kube-proxy, or its replacement, can forward a VIP's traffic to the pods.
    */
@@ -328,6 +329,7 @@ export class GrantedVips {
     const now = this.#deps.clock.now();
     this.#deadline = deadline;
     this.controller.renew(deadline);
+    this.#probes.noteRenewal();
     if (now >= this.#recheckAt || (this.controller.holding() && now >= this.#readClaimsAt)) {
       this.#readClaimsAt = now + READ_CLAIMS_MS;
       this.#readClaims();

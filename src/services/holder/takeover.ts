@@ -19,7 +19,7 @@ import { soleHolders } from '../../cluster/state/sole-vips.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink } from '../../vip/ports.ts';
-import { RECENT_MS } from '../../vip/recent-vips.ts';
+import { type Moment, momentOf } from '../../vip/recent-vips.ts';
 import type { ResponderHost } from '../../vip/responder.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 
@@ -97,8 +97,8 @@ export function needsEbpf(error: unknown): string {
  *   stops too, the next one can therefore take over in the same way.
  */
 export class Takeover {
-  /** The sole VIPs that the previous agent has left, unless long ago. Set by {@link start}. */
-  inherited: readonly string[] = [];
+  /** The sole VIPs that the previous agent has left, and when. Set by {@link start}. */
+  inherited: ReadonlyMap<string, Moment> = new Map();
   readonly #deps: TakeoverDeps;
   /** Replaced at each change of the phase. */
   #state: TakeoverState = done;
@@ -115,8 +115,8 @@ export class Takeover {
     const { clock, responders } = this.#deps;
     this.#try(() => {
       const left = responders?.soleRecord?.left() ?? [];
-      const ageMs = clock.wallNow() - (responders?.soleRecord?.writtenWallMs?.() ?? 0);
-      if (Math.abs(ageMs) < RECENT_MS) this.inherited = left;
+      const leftAt = momentOf(clock, responders?.soleRecord?.writtenWallMs?.() ?? 0);
+      this.inherited = new Map(left.map((vip) => [vip, leftAt]));
       this.#state = { phase: 'waiting', left };
       if (responders?.marker?.isLeftSpreading() === true) this.#waitForMoves();
       else this.#replace();

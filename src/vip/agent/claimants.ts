@@ -49,7 +49,7 @@ export class Claimants {
 
   constructor(deps: ClaimantDeps) {
     this.#deps = deps;
-    this.recent = new RecentVips(deps);
+    this.recent = new RecentVips(deps, () => this.#vips.length);
     const term = (): number => deps.view().term;
     this.#probe = new ConflictProbe({
       ...deps,

@@ -218,9 +218,10 @@ export class LocalVips implements VipHolder {
   /** Removes the VIPs that a killed agent may have left (R11), and starts to poll the fence. */
   start(): void {
     this.#vip.onChange(({ held, address }) => {
-      this.noteHeld(address);
-      if (held) this.#claimants.claimed();
-      else this.#unmanaged.released(address);
+      if (held) {
+        this.noteHeld(address);
+        this.#claimants.claimed();
+      } else this.#unmanaged.released(address);
     });
     this.#vip.start();
     this.#pollFence();

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { statusOf } from '../harness/agent-view.ts';
 import { arping } from '../harness/client-view.ts';
 import { until } from '../harness/clock.ts';
@@ -40,6 +41,11 @@ async function untilHeld(host: Host): Promise<void> {
 async function startsWithoutClaim(host: Host, user: Host): Promise<void> {
   const from = host.agentLog.length;
   await host.startAgent();
+  await leadsWithoutClaim(host, user, from);
+}
+
+/** @param from where in the agent's log to begin */
+async function leadsWithoutClaim(host: Host, user: Host, from: number): Promise<void> {
   const says = `does not hold ${lab.vip}: a non-member host, ${user.mac}, answers for`;
   const status = await until(
     async () => {
@@ -67,9 +73,9 @@ test('a quick restart takes the VIP back from a device, and names the device', a
   }
 });
 
-test('a start after a long stop leaves the address to the device until it is gone', async () => {
+test('a start after two minutes leaves the address to the device until it is gone', async () => {
   await voter.stopAgent();
-  voter.setWallClock(3_600);
+  voter.setWallClock(120);
 
   await startsWithoutClaim(voter, lab.client);
   const metrics = await metricsOf(voter);
@@ -78,6 +84,24 @@ test('a start after a long stop leaves the address to the device until it is gon
 
   await atDevice('del');
   await untilHeld(voter);
+  await voter.stopAgent();
+  voter.setWallClock(0);
+});
+
+test('an agent that has hung for two minutes leaves the address to its new user', async () => {
+  await voter.startAgent();
+  await untilHeld(voter);
+  voter.pauseAgent();
+  await until(async () => (await arping(other, lab.vip)).length === 0, { what: 'the fence' });
+  await atDevice('add');
+  voter.setWallClock(120);
+  // The agent's clock takes a second to follow.
+  await sleep(1_100);
+  const from = voter.agentLog.length;
+  voter.resumeAgent();
+
+  await leadsWithoutClaim(voter, lab.client, from);
+  await atDevice('del');
   await voter.stopAgent();
   voter.setWallClock(0);
 });

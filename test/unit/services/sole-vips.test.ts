@@ -246,7 +246,7 @@ test('a device that has its address does not keep the next agent from claiming i
   assert.ok(it.holder.alarms().some(({ code }) => code === 'service-vip-conflict'));
 });
 
-test('after a long stop, the next agent leaves the address to the device', async () => {
-  const it = await besideDevice(3_600_000);
+test('after two minutes, the next agent leaves the address to the device', async () => {
+  const it = await besideDevice(120_000);
   assert.ok(it.holder.refusals().includes(SOLE));
 });

@@ -38,27 +38,57 @@ test('a VIP that its first owner has refused is refused by the next one too', as
   assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
 });
 
-test('assignments from before a long stop do not count as served', async () => {
+for (const onQuorumLoss of ['keep', 'release'] as const) {
+  for (const [when, servedMs, lostMs, isHeld] of [
+    ['from before a start without a quorum do not count', 0, 30_000, false],
+    ['from before two minutes without a quorum do not count', 5_000, 120_000, false],
+    ['from before half a minute without a quorum count', 5_000, 30_000, true],
+  ] as const) {
+    test(`with \`${onQuorumLoss}\`, assignments ${when} as served`, async () => {
+      const { segment, cluster, first, second, plugIn } = begin({ pool: { onQuorumLoss } });
+      await segment.run(servedMs + 100);
+      plugIn();
+      cluster.kill(first);
+      for (const host of cluster.hosts) host.hasGrant = false;
+      await segment.run(2_000);
+      segment.clock.advance(lostMs);
+      for (const host of cluster.hosts) host.hasGrant = true;
+      await segment.run(1_000);
+      cluster.failOver(first);
+      await segment.run(5_000);
+      const expected = isHeld ? [[second], []] : [[], [vip]];
+      assert.deepEqual([segment.holders(vip), second.agent?.refusals()], expected);
+    });
+  }
+}
+
+for (const [seconds, isHeld] of [
+  [30, true],
+  [70, false],
+] as const) {
+  test(`a VIP without an owner for ${seconds} s is ${isHeld ? 'taken from' : 'left to'} the device`, async () => {
+    const { segment, cluster, second, plugIn } = begin();
+    await segment.run(5_000);
+    cluster.move(vip, null);
+    await segment.run(seconds * 1_000);
+    plugIn();
+    cluster.move(vip, second);
+    await segment.run(1_000);
+    const expected = isHeld ? [[second], []] : [[], [vip]];
+    assert.deepEqual([segment.holders(vip), second.agent?.refusals()], expected);
+  });
+}
+
+test('assignments from before a suspension do not count as served', async () => {
   const { segment, cluster, first, second, plugIn } = begin();
-  plugIn();
+  await segment.run(5_000);
   cluster.kill(first);
-  for (const host of cluster.hosts) host.hasGrant = false;
-  await segment.run(30_000);
-  for (const host of cluster.hosts) host.hasGrant = true;
+  plugIn();
+  const { clock } = segment;
+  const wallNow = clock.wallNow.bind(clock);
+  clock.wallNow = () => wallNow() + 120_000;
   await segment.run(1_000);
   cluster.failOver(first);
-  await segment.run(5_000);
-  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
-});
-
-test('a VIP that has had no holder for long is left to the device', async () => {
-  const { segment, cluster, first, second, plugIn } = begin();
-  await segment.run(5_000);
-  cluster.kill(first);
-  cluster.move(vip, null);
-  segment.clock.advance(6 * 60_000);
-  plugIn();
-  cluster.move(vip, second);
   await segment.run(1_000);
   assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
 });

@@ -109,6 +109,10 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
       hold = { epoch: 3, deadline: clock.now() + 60 * MINUTE_MS };
       decide();
     },
+    loses() {
+      hold = null;
+      decide();
+    },
     async pass(ms = 0) {
       clock.advance(ms);
       await turn();
@@ -202,15 +206,84 @@ test('with `yield`, a failover leaves the VIP to the device', async () => {
   assert.deepEqual(n1.held(), [API]);
 });
 
-test('a VIP that has had no holder for long is left to the device', async () => {
-  const n1 = member([vip(API)]);
+/** The wall clock steps after a suspension too, which the monotonic clock does not count. */
+class SteppedClock extends FakeClock {
+  steppedMs = 0;
+  override wallNow = (): number => super.wallNow() + this.steppedMs;
+}
+
+for (const [after, passedMs, steppedMs, held] of [
+  ['half a minute without a holder', MINUTE_MS / 2, 0, [API]],
+  ['two minutes without a holder', 2 * MINUTE_MS, 0, []],
+  ['a suspension for two minutes', 0, 2 * MINUTE_MS, []],
+  ['a backward step of the clock', 1_000, -10 * MINUTE_MS, [API]],
+  ['two minutes and a backward step of the clock', 2 * MINUTE_MS, -2 * MINUTE_MS, []],
+] as const) {
+  test(`after ${after}, a new leader holds ${held.length} VIPs that a device has`, async () => {
+    const clock = new SteppedClock();
+    const n1 = member([vip(API)], clock);
+    n1.hearsHolder(API);
+    n1.printer.add(API);
+    clock.steppedMs = steppedMs;
+    await n1.pass(passedMs);
+
+    n1.wins();
+    await n1.pass();
+    assert.deepEqual(n1.held(), held);
+  });
+}
+
+for (const [after, stalledMs, held] of [
+  ['an hour', 0, [API]],
+  ['a stall of two minutes', 2 * MINUTE_MS, []],
+] as const) {
+  test(`a holder that loses its lease after ${after} claims ${held.length} VIPs again`, async () => {
+    const clock = new SteppedClock();
+    const n1 = member([vip(API)], clock);
+    n1.wins();
+    await n1.pass();
+    await n1.pass(59 * MINUTE_MS);
+    n1.printer.add(API);
+    clock.pause(stalledMs);
+    // The overdue save may run before the release.
+    await n1.pass();
+    n1.loses();
+
+    n1.wins();
+    await n1.pass();
+    assert.deepEqual(n1.held(), held);
+  });
+}
+
+test('a step of the clock does not cost a holder its VIP, nor a later restart', async () => {
+  const [clock, disk] = [new SteppedClock(), { text: '' }];
+  const killed = member([vip(API)], clock, disk);
+  killed.wins();
+  await killed.pass();
+  killed.printer.add(API);
+  clock.steppedMs = 10 * MINUTE_MS;
+  killed.setSpec([vip(API)]);
+  await killed.passSeconds(10);
+  assert.deepEqual(killed.held(), [API]);
+
+  const n1 = member([vip(API)], clock, disk);
+  n1.printer.add(API);
+  n1.wins();
+  assert.deepEqual(n1.held(), [API]);
+});
+
+test('a failover of many VIPs waits for no probe, although each is announced seldom', async () => {
+  const more = Array.from({ length: 510 }, (_, at) =>
+    vip(`fd00::${at + 1}`, { interface: 'eth0' }),
+  );
+  const n1 = member([vip(API), ...more]);
   n1.hearsHolder(API);
   n1.printer.add(API);
-  await n1.pass(6 * MINUTE_MS);
+  await n1.pass(160_000);
 
   n1.wins();
-  await n1.pass();
-  assert.deepEqual(n1.held(), []);
+  for (let turns = 0; turns < 100 && n1.held().length === 0; turns++) await n1.pass(1);
+  assert.deepEqual(n1.held(), [API]);
 });
 
 test('a leader probes a VIP that enters the spec, and forgets a conflict that leaves it', async () => {
@@ -251,15 +324,15 @@ test('the takeover of a migration waits for no probe', async () => {
 });
 
 for (const [after, stopMs, held] of [
-  ['a reboot', 3 * MINUTE_MS, [API]],
-  ['a long stop', 6 * MINUTE_MS, []],
+  ['a restart', 45_000, [API]],
+  ['a stop of two minutes', 2 * MINUTE_MS, []],
 ] as const) {
   test(`after ${after}, the only voter holds ${held.length} VIPs that a device has`, async () => {
     const [clock, disk] = [new FakeClock(), { text: '' }];
     const killed = member([vip(API)], clock, disk);
     killed.wins();
     await killed.pass();
-    await killed.pass(20 * MINUTE_MS);
+    await killed.pass(20 * MINUTE_MS - 1);
     const later = new FakeClock();
     later.advance(clock.now() + stopMs);
 
