@@ -5,12 +5,18 @@ import {
   LATE_REPLY_MS,
   SILENCE_GRACE_MS,
   STALL_MS,
+  SUSPECT_MS,
 } from '../../src/base/silence.ts';
 import { table } from './markdown.ts';
 
 const timers: readonly (readonly [situation: string, afterMs: Millis, result: string])[] = [
   [
     'A host answers no probe.',
+    SUSPECT_MS,
+    'The host may be rebooting, so an answer alone no longer brings its clients back.',
+  ],
+  [
+    'The silence goes on.',
     SILENCE_GRACE_MS,
     'The host is gone, and its open connections are reset.',
   ],

@@ -1,10 +1,12 @@
 /**
- * Decides when a host counts as dead. Its silence has three stages:
+ * Decides when a host counts as dead. Its silence has four stages:
  *
  * 1. It is *silent* from its first unanswered probe. VIPs and new connections leave it, but its
  *    established connections wait.
- * 2. It is *gone* after a few seconds, and those connections are reset.
- * 3. It is *lost* once no reply can still be on its way.
+ * 2. It is *suspect* once it could have rebooted. It keeps its connections only if its programs are
+ *    running when it answers again, as they are after a pause.
+ * 3. It is *gone* at the end of the grace, and its connections are reset.
+ * 4. It is *lost* once no reply can still be on its way.
  *
  * A *stall* is a time in which all other hosts are silent too, so that the network may be at fault.
  * A host is then gone only much later, and is never lost. See "Silent hosts" in
@@ -13,10 +15,11 @@
 import type { Millis } from './clock.ts';
 
 /**
- * How long a host may be silent before it is gone. A waiting client retransmits at about 3 s. This
- * time is a little shorter, so that the retransmission already gets a reset.
+ * How long a host may be silent before it is gone. This covers a pause of 5 s. It also ends before
+ * a waiting client's retransmission at 6.2 s, because the next one comes only at 12.6 s.
  */
-export const SILENCE_GRACE_MS: Millis = 2_500;
+export const SILENCE_GRACE_MS: Millis = 5_500;
+export const SUSPECT_MS: Millis = 2_500;
 /**
  * How long a stall may last. During a stall, a host counts as gone only after this time plus {@link
  * SILENCE_GRACE_MS}.
@@ -42,6 +45,8 @@ export class Silence {
   #lastAt: Millis = 0;
   #graceFrom: Millis | null = null;
   #wasCutOff = false;
+  /** The part of a presumed silence that shortens the grace, but makes no host suspect. */
+  #headStartMs: Millis = 0;
 
   /**
    * Records a probe that the host has not answered.
@@ -55,21 +60,28 @@ export class Silence {
     // does not count, because it may have been sent while the stall still lasted.
     this.#graceFrom = isCutOff || this.#wasCutOff ? null : (this.#graceFrom ?? sentAt);
     this.#wasCutOff = isCutOff;
+    if (isCutOff) this.#headStartMs = 0;
   }
 
   /**
    * Records that the host has already been silent for `forMs`, because its agent has missed
    * heartbeats for that long. Only the agent may have failed, however. So the recorded time is
-   * capped, which leaves the host's kernel time to answer a probe before the host counts as gone.
+   * capped, which leaves the host's kernel time to answer a probe before anything acts on that.
    */
   presume(now: Millis, forMs: Millis): void {
-    this.miss(now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS), false);
+    const since = now - Math.min(forMs, SUSPECT_MS - LATE_REPLY_MS);
+    this.#headStartMs = Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS) - (now - since);
+    this.#firstAt = Math.min(this.#firstAt ?? since, since);
+    this.#graceFrom = Math.min(this.#graceFrom ?? since, since);
+    this.#wasCutOff = false;
+    this.miss(since, false);
   }
 
   hear(): void {
     this.#firstAt = null;
     this.#graceFrom = null;
     this.#wasCutOff = false;
+    this.#headStartMs = 0;
   }
 
   hasLasted(forMs: Millis): boolean {
@@ -81,13 +93,20 @@ export class Silence {
     return this.#graceFrom !== null && this.#lastAt - this.#graceFrom >= forMs;
   }
 
-  isGone(): boolean {
-    return this.#wasCutOff
-      ? this.hasLasted(STALL_MS + SILENCE_GRACE_MS)
-      : this.hasLastedAlone(SILENCE_GRACE_MS);
+  isSuspect(): boolean {
+    return this.isGone(SUSPECT_MS);
+  }
+
+  isGone(graceMs = SILENCE_GRACE_MS - this.#headStartMs): boolean {
+    return this.#wasCutOff ? this.hasLasted(STALL_MS + graceMs) : this.hasLastedAlone(graceMs);
+  }
+
+  /** Whether the host is suspect, and no late reply can still show that it is not. */
+  mayHaveRebooted(): boolean {
+    return this.hasLastedAlone(SUSPECT_MS + LATE_REPLY_MS);
   }
 
   isLost(): boolean {
-    return this.hasLastedAlone(SILENCE_GRACE_MS + LATE_REPLY_MS);
+    return this.hasLastedAlone(SILENCE_GRACE_MS - this.#headStartMs + LATE_REPLY_MS);
   }
 }

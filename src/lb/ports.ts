@@ -294,9 +294,8 @@ export interface AbsentHosts {
    * take them.
    */
   readonly missed: ReadonlySet<string>;
-  /**
-   * The hosts in `missed` that have been silent for so long that their connections count as lost.
-   */
+  /** The hosts in `missed` that may be rebooting, and those that are gone (base/silence.ts). */
+  readonly suspect: ReadonlySet<string>;
   readonly dead: ReadonlySet<string>;
 }
 

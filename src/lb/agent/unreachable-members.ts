@@ -65,7 +65,7 @@ export class UnreachableMembers {
   #cutOffSince: Millis | null = null;
   #contact: Heartbeats = { isCutOff: false, heard: [] };
   #view: View | null = null;
-  #absent: AbsentHosts = { missed: new Set(), dead: new Set() };
+  #absent: AbsentHosts = { missed: new Set(), suspect: new Set(), dead: new Set() };
   /** The unreachable members, by address. */
   readonly #watches = new Map<string, Watch>();
 
@@ -132,14 +132,17 @@ export class UnreachableMembers {
   }
 
   #notify(): void {
-    const missed = new Set<string>();
-    const dead = new Set<string>();
-    for (const [address, { isPresent, silence }] of this.#isNewLeader() ? [] : this.#watches) {
-      if (!isPresent) missed.add(address);
-      if (silence.isGone()) dead.add(address);
-    }
-    if (sameMembers(missed, this.#absent.missed) && sameMembers(dead, this.#absent.dead)) return;
-    this.#absent = { missed, dead };
+    const watches = this.#isNewLeader() ? [] : [...this.#watches];
+    const where = (holds: (watch: Watch) => boolean): Set<string> =>
+      new Set(watches.flatMap(([address, watch]) => (holds(watch) ? address : [])));
+    const absent = {
+      missed: where(({ isPresent }) => !isPresent),
+      suspect: where(({ silence }) => silence.isSuspect()),
+      dead: where(({ silence }) => silence.isGone()),
+    };
+    const kinds = ['missed', 'suspect', 'dead'] as const;
+    if (kinds.every((kind) => sameMembers(absent[kind], this.#absent[kind]))) return;
+    this.#absent = absent;
     this.#deps.onChange(this.#absent);
   }
 }

@@ -84,9 +84,9 @@ export class ResetVeto<Backend extends { readonly probedAt: Millis; readonly add
     return this.#reachedAt < since || this.#deps.clock.now() < this.#recoveredAt;
   }
 
-  isGraceOver(backend: Backend): boolean {
+  isGraceOver(backend: Backend, graceMs?: Millis): boolean {
     const silence = this.#silences.get(backend);
-    return silence?.isGone() === true && !this.#mayBeReload(backend, silence);
+    return silence?.isGone(graceMs) === true && !this.#mayBeReload(backend, silence);
   }
 
   #mayBeReload({ address }: Backend, silence: Silence): boolean {

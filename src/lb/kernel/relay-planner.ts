@@ -8,7 +8,7 @@ import { reportOf } from './plans.ts';
 import { type RelayView, relayPlanOf, silenceIn } from './relay-members.ts';
 
 export class RelayPlanner {
-  absent: AbsentHosts = { missed: new Set(), dead: new Set() };
+  absent: AbsentHosts = { missed: new Set(), suspect: new Set(), dead: new Set() };
   /** The addresses of the cluster's members. */
   members: ReadonlySet<string> = new Set();
   isCutOff = false;
@@ -24,7 +24,7 @@ export class RelayPlanner {
   /** Per frontend, the hosts that do not respond. */
   readonly #silent = new Map<string, ReadonlySet<string>>();
   /**
-   * Per frontend, the hosts that have counted as gone. A host stays listed until its backend
+   * Per frontend, the hosts that have been suspect or gone. A host stays listed until its backend
    * accepts a connection.
    */
   readonly #gone = new Map<string, ReadonlySet<string>>();
@@ -109,14 +109,15 @@ export class RelayPlanner {
     const silent = new Set<string>();
     for (const backend of backends) {
       const { address } = backend;
-      if (this.absent.dead.has(address) || silenceIn(report, backend) !== null) silent.add(address);
+      if (this.absent.suspect.has(address) || silenceIn(report, backend) !== null)
+        silent.add(address);
       else if (before?.has(address)) this.#kernel.forget(name, backend);
     }
     this.#silent.set(name, silent);
   }
 
   /**
-   * The hosts that have returned after counting as gone, but whose backend refuses connections.
+   * The hosts that have returned after a long silence, but whose backend refuses connections.
    * They have probably rebooted, because a host that was only paused returns with its backend
    * running.
    */
@@ -125,7 +126,7 @@ export class RelayPlanner {
     const lost = new Set<string>();
     for (const [index, backend] of backends.entries()) {
       const { address } = backend;
-      const silence = this.absent.dead.has(address) ? 'gone' : silenceIn(report, backend);
+      const silence = this.absent.suspect.has(address) ? 'gone' : silenceIn(report, backend);
       if (silence !== 'gone' && !this.#gone.get(name)?.has(address)) continue;
       if (reportOf(report, backend, index)?.refuses) lost.add(address);
       if (silence !== null || lost.has(address)) gone.add(address);

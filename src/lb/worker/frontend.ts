@@ -16,6 +16,7 @@ import { describeError } from '../../base/errors.ts';
 import { hostPort } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
+import { SUSPECT_MS } from '../../base/silence.ts';
 import { REST_MS } from '../../base/slices.ts';
 import { enforcedSources } from '../allowed-sources.ts';
 import { withStandby } from '../health/backups.ts';
@@ -401,8 +402,14 @@ export class Frontend {
   }
 
   #probed(backend: Backend, result: ProbeResult, way: ConnectionReuse): void {
-    this.#resetVeto.observe(backend, result, way, this.#backends.values());
     const before = backend.health;
+    const wasSuspect = before.silent === true && this.#resetVeto.isGraceOver(backend, SUSPECT_MS);
+    this.#resetVeto.observe(backend, result, way, this.#backends.values());
+    // A host that was only paused returns with its server running, so this one has rebooted.
+    if (wasSuspect && result.refused === true) {
+      this.#know(backend, unlessSame(before, { ...before, gone: true, refuses: false }));
+      return;
+    }
     const health = afterProbe(before, result, this.#thresholds());
     const hadVanished = hasVanished(before, this.#desired.protocol);
     const isMissing = health.gone && (hadVanished || !this.#resetVeto.covers(backend));

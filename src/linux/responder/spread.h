@@ -28,7 +28,8 @@
 #define IS_FINAL (1ULL << 63)
 /* And this one those whose value is the time at which a search first failed. */
 #define KEY_MISS (3ULL << 32)
-#define SECOND 1000000000ULL
+/* With SKIP_MS in services/holder/peer.ts, this makes up the grace for a silent host. */
+#define RESET_AFTER_NS 3100000000ULL
 
 enum peer_state { PEER_GONE, PEER_PASSIVE, PEER_ACTIVE, NO_PEER };
 
@@ -115,8 +116,8 @@ static __always_inline struct hop cached_hop(const struct handover *handover,
 }
 
 /*
- * A host that was cut off takes live members for gone until it hears them again. So a connection is
- * reset only on a retransmission a second or more after the first miss.
+ * A skipped member may only be paused, or this host may have been cut off from it. So a connection
+ * is reset only on a retransmission that comes long enough after the first miss.
  */
 static __always_inline bool is_missed_again(const struct packet *packet, __u64 outage) {
   __u64 ports = outage << 48 | KEY_MISS | packet->flow.ports;
@@ -124,7 +125,7 @@ static __always_inline bool is_missed_again(const struct packet *packet, __u64 o
   __u64 now = bpf_ktime_get_ns();
   const __u64 *first = bpf_map_lookup_elem(&recent, &key);
   if (first)
-    return now - *first >= SECOND;
+    return now - *first >= RESET_AFTER_NS;
   bpf_map_update_elem(&recent, &key, &now, BPF_ANY);
   return false;
 }

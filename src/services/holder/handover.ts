@@ -27,6 +27,7 @@ import {
 } from '../../cluster/state/former-owners.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
 import { votes } from '../../cluster/state/roles.ts';
+import { noServices } from '../../cluster/state/services.ts';
 import {
   type ClusterState,
   emptyState,
@@ -43,13 +44,15 @@ import { ROUTER_LAG_MS, ringOf } from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
-const PROBE_EVERY_MS: Millis = 1_000;
+const PROBE_EVERY_MS: Millis = 500;
 /** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
 /** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 /** The longest time between two heartbeats, in any timing profile. */
 const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
+/** Before a host adopts a VIP, it probes the VIP for two rounds (adoption.ts). */
+const SHORTEST_ADOPTION_MS: Millis = 500;
 /**
  * A new holder waits at most this long for its table, and then claims the VIP for the sake of new
  * connections. The older ones pause until the table is complete.
@@ -216,9 +219,15 @@ export class ConnectionHandover {
    * host puts itself ahead of the owner in the ring, and forwards the owner's connections.
    */
   adopt(address: string): void {
-    const { selfId } = this.#deps;
-    const isOwn = this.#state.services?.assignments.get(address)?.owner === selfId;
-    if (!isOwn) this.#addUnrecorded(address, selfId);
+    const { clock, selfId } = this.#deps;
+    const { assignments, grantMs } = this.#state.services ?? noServices;
+    const owner = assignments.get(address)?.owner ?? '';
+    if (owner === selfId) return;
+    // If the owner is the only voter, its silence began before this host's grant ran out.
+    const silence = this.#membersOn(this.#linkOf(address)?.name ?? '')?.silenceOf(owner);
+    if (this.#isSoleVoter(owner) && silence?.hasLasted(0))
+      silence.presume(clock.now(), grantMs - LONGEST_HEARTBEAT_MS + SHORTEST_ADOPTION_MS);
+    this.#addUnrecorded(address, selfId);
   }
 
   #addUnrecorded(address: string, id: NodeId): void {
@@ -498,7 +507,7 @@ export class ConnectionHandover {
       const owner = this.#state.services?.assignments.get(address)?.owner ?? '';
       for (const former of this.#formers(address)) {
         const state = this.#states.get(former) ?? 'released';
-        const id = state === 'adopted' ? owner : former.id;
+        const id = state === 'adopted' || state === 'owner-doubted' ? owner : former.id;
         const next = nextFormerState(state, (event) => this.#hasHappened(event, id, table));
         this.#states.set(former, next);
       }
@@ -506,10 +515,18 @@ export class ConnectionHandover {
   }
 
   #hasHappened(event: FormerEvent, id: NodeId, table: LinkMembers): boolean {
-    if (event === 'lost') return table.isLost(id);
-    if (event === 'expired') return table.isSilentAlone(id, ABANDON_AFTER_MS);
-    const isSoleVoter = this.#state.members.filter(votes).every((it) => it.id === id);
-    return isSoleVoter && this.#deps.isCutOff?.() === true && table.isHung(id, ABANDON_AFTER_MS);
+    const silence = table.silenceOf(id);
+    if (event === 'down') return silence?.mayHaveRebooted() === true;
+    if (event === 'lost') return silence?.isLost() === true;
+    if (event === 'expired') return silence?.hasLastedAlone(ABANDON_AFTER_MS) === true;
+    if (event === 'resumed') return table.agentPortOf(id) === 'open';
+    if (event === 'rebooted') return table.agentPortOf(id) === 'closed';
+    const lacksLeader = this.#isSoleVoter(id) && this.#deps.isCutOff?.() === true;
+    return lacksLeader && table.isHung(id, ABANDON_AFTER_MS);
+  }
+
+  #isSoleVoter(id: NodeId): boolean {
+    return this.#state.members.filter(votes).every((it) => it.id === id);
   }
 
   #membersOn(name: string): LinkMembers | undefined {

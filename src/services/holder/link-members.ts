@@ -7,7 +7,7 @@
 import type { Millis } from '../../base/clock.ts';
 import { portOf } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { AGENT_ABSENCE_MS } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, type Silence } from '../../base/silence.ts';
 import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
@@ -16,7 +16,7 @@ import type { Link } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import { HangWatch } from './hang-watch.ts';
 import { BEACON_VALID_MS, MemberProbes, type MemberProbesDeps } from './member-probes.ts';
-import { NEVER, Peer, SILENT_MS } from './peer.ts';
+import { NEVER, Peer, SILENT_MS, SKIP_MS } from './peer.ts';
 
 /** How long the port of an agent without beacons is probed before its host is taken to hang. */
 const HANG_PROBES_MS: Millis = 4_000;
@@ -96,16 +96,29 @@ export class LinkMembers {
     return peer?.mac ?? macs[0] ?? null;
   }
 
-  /**
-   * Whether the member has been silent for this long. Time in which this host heard nobody at all
-   * does not count, because the network may have been at fault.
-   */
-  isSilentAlone(id: NodeId, forMs: Millis): boolean {
-    return this.#recent(id)?.silence.hasLastedAlone(forMs) === true;
+  silenceOf(id: NodeId): Silence | undefined {
+    return this.#recent(id)?.silence;
   }
 
-  isLost(id: NodeId): boolean {
-    return this.#recent(id)?.silence.isLost() === true;
+  /**
+   * Whether the agent's port is open on a member that answers again after a silence. The first call
+   * after the silence starts the test.
+   */
+  agentPortOf(id: NodeId): Peer['agentPort'] {
+    const peer = this.#recent(id);
+    if (peer === undefined || peer.isSilent(0)) return 'untested';
+    if (peer.agentPort === 'untested') void this.#testAgentPort(peer);
+    return peer.agentPort;
+  }
+
+  async #testAgentPort(peer: Peer): Promise<void> {
+    const probe = (): Promise<ProgramAnswer> | undefined =>
+      this.#deps.probePort?.(this.probes.ipOf(peer), portOf(peer.member.address));
+    peer.agentPort = 'testing';
+    let answer = await probe();
+    // Just after a silence, the kernel can need a second to resolve the member's address again.
+    if (answer === 'silent') answer = await probe();
+    peer.agentPort = answer === 'accepts' ? 'open' : 'closed';
   }
 
   /**
@@ -210,9 +223,8 @@ export class LinkMembers {
 
   /**
    * Counts these members as silent for the past `forMs`. Call this when the leader has just taken
-   * their VIPs away for missed heartbeats. A member's connections are reset only after 2.5 s of
-   * silence, and that wait should include the silence that the leader has already seen. An answer
-   * to the next probe still ends the silence.
+   * their VIPs away for missed heartbeats. The grace for a member's connections should include the
+   * silence that the leader has already seen. An answer to the next probe still ends the silence.
    */
   presumeSilent(members: readonly Member[], forMs: Millis): void {
     for (const { silence } of this.#peersOf(members))
@@ -236,13 +248,19 @@ export class LinkMembers {
       this.macOf(member.id) ? Math.min(beaconAt, activeSince) : 2 * NEVER;
     const isHung = ({ member, beaconAt }: Peer): boolean =>
       beaconAt > NEVER && lacksReadyNode(member.id) && this.isHung(member.id, AGENT_ABSENCE_MS);
+    const peers = this.#peersOf(members);
+    // A search ends at a live member without an agent, which resets unknown connections at once. So
+    // while there is such a member, a silent member is skipped only when it is gone.
+    const maySkipEarly = peers.every((it) => it.beaconAt > activeSince || it.isSilent(0));
+    const isSkipped = ({ silence, hasFailed }: Peer): boolean =>
+      silence.isGone(SKIP_MS) ? maySkipEarly : hasFailed;
     const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] =>
       peer.spreadState(
         mac,
         activeSince,
-        () => this.#givesUp(peer) || peer.hasFailed || isHung(peer),
+        () => this.#givesUp(peer) || isSkipped(peer) || isHung(peer),
       );
-    return this.#peersOf(members)
+    return peers
       .sort((a, b) => rankOf(b) - rankOf(a))
       .flatMap((peer) => peer.member.macs.map((mac) => ({ mac, state: stateOf(peer, mac) })));
   }

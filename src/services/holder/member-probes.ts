@@ -23,7 +23,7 @@ import type {
   PingTarget,
   Urgency,
 } from '../../vip/ports.ts';
-import { NEVER, type Peer, SILENT_MS } from './peer.ts';
+import { NEVER, type Peer, SILENT_MS, SKIP_MS } from './peer.ts';
 import { PingSources } from './ping-sources.ts';
 
 /**
@@ -73,6 +73,11 @@ interface Peers {
   readonly macOf: (id: NodeId, silentMs: Millis) => string | null | undefined;
 }
 
+/** How many of the thresholds that act on its connections a member's silence has passed. */
+function stageOf({ silence }: Peer): number {
+  return [silence.isGone(SKIP_MS), silence.isGone(), silence.isLost()].filter(Boolean).length;
+}
+
 export class MemberProbes {
   readonly #deps: MemberProbesDeps;
   readonly #peers: Peers;
@@ -119,14 +124,14 @@ export class MemberProbes {
     const unanswered = await this.#ping(greeted === undefined ? due : [...due, greeted]);
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
-      const [wasGone, wasLost] = [peer.silence.isGone(), peer.silence.isLost()];
+      const before = stageOf(peer);
       // A missed ping counts as silence if the member usually answers pings. It also counts if the
       // member has never been heard, because the requests alone are too far apart to time a
       // silence.
       if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
       // If this missed ping has just made the silence long enough for the member's connections to
       // be given up, the member gets a last chance to answer an ARP or NDP request.
-      if ((peer.silence.isGone() && !wasGone) || (peer.silence.isLost() && !wasLost)) return true;
+      if (stageOf(peer) > before) return true;
       // One missed ping needs no request. Several do, because a firewall may have begun to drop
       // pings.
       if (peer.answers === 'ping' && !peer.isSilent(SILENT_MS)) return false;

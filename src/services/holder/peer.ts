@@ -10,7 +10,7 @@
  * states in which such a silence leaves the member.
  */
 import type { Millis } from '../../base/clock.ts';
-import { LATE_REPLY_MS, SILENCE_GRACE_MS, Silence } from '../../base/silence.ts';
+import { LATE_REPLY_MS, Silence, SUSPECT_MS } from '../../base/silence.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import type { HangWatch } from './hang-watch.ts';
@@ -20,6 +20,12 @@ import { nextPeerState, type PeerEvent, type PeerState } from './silent-states.t
  * A member is silent once its unanswered probes span this time, which takes two rounds of probes.
  */
 export const SILENT_MS: Millis = 100;
+/**
+ * The kernel skips a node of a spread VIP after this much silence. That resets no connection yet:
+ * the kernel drops the node's packets for the rest of the grace (`RESET_AFTER_NS` in spread.h). The
+ * time is so short that a waiting client's retransmission at 3 s is the first that is dropped.
+ */
+export const SKIP_MS: Millis = 2_100;
 /**
  * Some hosts send beacons but never answer a probe, as behind a strict firewall. When the beacons
  * of such a host end, perhaps only its agent has stopped. So it counts as gone only after this
@@ -78,6 +84,8 @@ export class Peer {
    * time has its own watch, so that one caller's probes do not shorten another caller's wait.
    */
   readonly hangs = new Map<Millis, HangWatch>();
+  /** Whether the agent's port has been open since the last unanswered probe. */
+  agentPort: 'untested' | 'testing' | 'open' | 'closed' = 'untested';
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
   /** When the member last gave any sign of life. */
@@ -119,8 +127,7 @@ export class Peer {
   hear(mac: string, now: Millis): void {
     // If the member has two NICs on the link, either may answer first. A change of the MAC would
     // redirect its connections, so the known MAC stays, unless it was silent for long.
-    if (!this.member.macs.includes(this.mac ?? '') || this.isSilent(SILENCE_GRACE_MS))
-      this.mac = mac;
+    if (!this.member.macs.includes(this.mac ?? '') || this.isSilent(SUSPECT_MS)) this.mac = mac;
     this.silence.hear();
     this.isReported = false;
     this.heardAt = now;
@@ -144,11 +151,12 @@ export class Peer {
    */
   miss(now: Millis, mayBeStalled: boolean, areAllSilent: () => boolean): void {
     this.mac ??= null;
+    this.agentPort = 'untested';
     this.silence.miss(now, mayBeStalled);
     const endedTogether = this.beaconAt > this.heardAt - LATE_REPLY_MS;
-    if (this.silence.isLost() && endedTogether) this.#apply('lost');
-    if (this.silence.isGone() && !areAllSilent()) this.#apply('gone');
-    if (this.isSilent(SILENCE_GRACE_MS)) this.#bootEndsAt = now + BOOT_MS;
+    if (this.silence.mayHaveRebooted() && endedTogether) this.#apply('down');
+    if (this.silence.isSuspect() && !areAllSilent()) this.#apply('suspect');
+    if (this.isSilent(SUSPECT_MS)) this.#bootEndsAt = now + BOOT_MS;
   }
 
   /** Call in each round. Without a grant, this host learns of no lost pod, so it keeps waiting. */

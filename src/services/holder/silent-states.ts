@@ -21,19 +21,19 @@ type Transitions<State extends string, Event extends string> = Readonly<
 export type PeerState = 'unannounced' | 'trusted' | 'booting' | 'cut-off' | 'failed';
 
 /**
- * - `gone`: it is gone, while other members answer.
- * - `lost`: it is lost, and its beacons and its replies ended together, as in a power cut.
+ * - `suspect`: it is suspect, while other members answer.
+ * - `down`: it may have rebooted, and its beacons and replies ended together, as in a power cut.
  * - `timeout`: it has answered for long without a beacon, so its agent may stay down.
  */
-export type PeerEvent = 'beacon' | 'gone' | 'lost' | 'timeout';
+export type PeerEvent = 'beacon' | 'suspect' | 'down' | 'timeout';
 
 // biome-ignore format: a table
 const PEER: Transitions<PeerState, PeerEvent> = {
   unannounced: { beacon: 'trusted' },
-  trusted:     {                    gone: 'booting', lost: 'cut-off' },
-  booting:     { beacon: 'trusted',                  lost: 'failed',  timeout: 'trusted' },
-  'cut-off':   { beacon: 'trusted', gone: 'failed',                   timeout: 'trusted' },
-  failed:      { beacon: 'trusted',                                   timeout: 'trusted' },
+  trusted:     {                    suspect: 'booting', down: 'cut-off' },
+  booting:     { beacon: 'trusted',                     down: 'failed',  timeout: 'trusted' },
+  'cut-off':   { beacon: 'trusted', suspect: 'failed',                   timeout: 'trusted' },
+  failed:      { beacon: 'trusted',                                      timeout: 'trusted' },
 };
 
 export function nextPeerState(state: PeerState, event: PeerEvent): PeerState {
@@ -44,29 +44,35 @@ export function nextPeerState(state: PeerState, event: PeerEvent): PeerState {
  * The state of a host that may still have connections to a VIP that has moved (handover.ts).
  *
  * - `released`: it gave the VIP up in a planned move. If it falls silent, it may just be paused.
- * - `failed`: it lost the VIP by failing. If it stays silent, it has probably rebooted.
+ * - `failed`: it lost the VIP by failing.
+ * - `doubted`: it has failed, and has been silent for so long that it may have rebooted.
  * - `abandoned`: it stays out of the ring even if it answers again. After a reboot, it would drop
  *   the packets of its lost connections, so that their clients hang.
  * - `adopted`: it is this host, which has taken the VIP over without a leader. The events are those
- *   of the VIP's owner, which has no record as a former owner yet.
- * - `owner-lost`: this host has adopted the VIP, and the owner stays out of the ring.
+ *   of the VIP's owner, which has no record as a former owner yet, and which goes through the same
+ *   steps as a failed host: `owner-doubted` and `owner-lost`.
  */
-export type FormerState = 'released' | 'failed' | 'abandoned' | 'adopted' | 'owner-lost';
+export type FormerState = 'released' | 'failed' | 'doubted' | 'abandoned' | AdopterState;
+type AdopterState = 'adopted' | 'owner-doubted' | 'owner-lost';
 
 /**
- * - `lost`: see base/silence.ts.
+ * - `down`, `lost`: it may have rebooted, or is lost (base/silence.ts).
+ * - `resumed`: it answers again, and its agent's port is open, so it was only paused.
+ * - `rebooted`: it answers again, but its agent's port is not open.
  * - `expired`: it has been silent for about as long as Kubernetes waits for a node.
  * - `hung`: it has hung for that long, and is the only voter, so no leader can end its handover.
  */
-export type FormerEvent = 'lost' | 'expired' | 'hung';
+export type FormerEvent = 'down' | 'lost' | 'resumed' | 'rebooted' | 'expired' | 'hung';
 
 // biome-ignore format: a table
 const FORMER: Transitions<FormerState, FormerEvent> = {
-  released:     { expired: 'abandoned' },
-  failed:       { lost: 'abandoned' },
-  abandoned:    {},
-  adopted:      { lost: 'owner-lost', hung: 'owner-lost' },
-  'owner-lost': {},
+  released:        { expired: 'abandoned' },
+  failed:          { down: 'doubted' },
+  doubted:         { lost: 'abandoned', rebooted: 'abandoned', resumed: 'failed' },
+  abandoned:       {},
+  adopted:         { down: 'owner-doubted', hung: 'owner-lost' },
+  'owner-doubted': { lost: 'owner-lost', rebooted: 'owner-lost', resumed: 'adopted' },
+  'owner-lost':    {},
 };
 
 /** @param hasHappened asked only about the events that can change this state, as it may probe */

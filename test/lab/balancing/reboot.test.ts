@@ -18,7 +18,7 @@ import { shell } from '../harness/proxied-cluster.ts';
 import { Scene } from '../harness/scene.ts';
 
 const COUNT = 24;
-/** Even the quickest reboot outlasts the grace of a silent host. */
+/** The quickest reboot makes a host suspect, and may end within the grace of a silent host. */
 const OFF_MS = 3_000;
 const allAnswered = { answered: COUNT, ended: {}, silent: 0 };
 

@@ -8,15 +8,15 @@ import { apiServerPort } from '../harness/api-server.ts';
 import { asUnit } from '../harness/as-unit.ts';
 import { lasting, until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
+import { allUp, aside, balancedScene, ports } from '../harness/data-paths.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import type { Lab } from '../harness/lab.ts';
+import { pauseHost } from '../harness/pause.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { type Scene, scenarios } from '../harness/scene.ts';
 import { Streams } from '../harness/streams.ts';
 import { addPodNetwork, podOn, untilDataPath } from '../harness/three-clients.ts';
-
-const SILENCE_MS = 2_300;
 
 /** The relay needs members with addresses of the VIP's family. */
 async function form(lab: Lab, vip: string): Promise<Cluster> {
@@ -67,8 +67,8 @@ function scenariosFor(vip: string): void {
   const scenario = scenarios({ ipv6: true, form: (lab) => form(lab, vip) });
 
   for (const role of ['follower', 'holder'] as const) {
-    scenario(`relay keeps all connections while the ${role} is silent`, (scene) =>
-      keepsStreams(scene, vip, (hosts) => scene.lab.switch.silence(SILENCE_MS, [hosts[role].name])),
+    scenario(`relay keeps all connections through a pause of 5 s of the ${role}`, (scene) =>
+      keepsStreams(scene, vip, (hosts) => pauseHost(scene.lab, hosts[role])),
     );
   }
 
@@ -120,3 +120,21 @@ function scenariosFor(vip: string): void {
 
 suite('IPv4', () => scenariosFor('10.77.0.100'));
 suite('IPv6', () => scenariosFor('fd77::100'));
+
+suite('the data paths that go by health checks', () => {
+  const scenario = scenarios(balancedScene);
+
+  scenario('a pause of 5 s of a backend costs no connection', async (scene) => {
+    const { lab } = scene;
+    const holder = await scene.holder();
+    const follower = scene.cluster.running().find((host) => host !== holder);
+    assert.ok(follower);
+    await using streams = await Streams.start({ outside: lab.client, holder });
+    for (const { port } of ports) await streams.open([lab.vip], port, 4);
+    for (const host of [lab.host(aside), follower]) {
+      await pauseHost(lab, host);
+      await allUp(scene);
+      await streams.assertAlive(`after a pause of ${host.name}`);
+    }
+  });
+});

@@ -47,6 +47,15 @@ export async function silencePorts(
   ports: readonly string[],
   forMs: number,
 ): Promise<void> {
+  await startSilence(namespace, ports, forMs);
+  await lasting(forMs);
+}
+
+export async function startSilence(
+  namespace: string,
+  ports: readonly string[],
+  forMs: number,
+): Promise<void> {
   const elements = ports.map((port) => `"${port}" timeout ${forMs}ms`).join(', ');
   const input = `table bridge silence
     delete table bridge silence
@@ -59,7 +68,6 @@ export async function silencePorts(
       }
     }\n`;
   await must(['ip', 'netns', 'exec', namespace, 'nft', '-f', '-'], { input });
-  await lasting(forMs);
 }
 
 export class Switch {

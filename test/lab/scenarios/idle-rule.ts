@@ -2,8 +2,8 @@
 import { type History, hasFailed, type Wake, within } from './history.ts';
 import type { Violation } from './rules.ts';
 
-/** The grace of a silent host, and TCP's retransmission at about 6 s. */
-const ANSWER_WITHIN_MS = 8_000;
+/** The grace of a silent host, and then the health checks' delay or TCP's next retransmission. */
+const ANSWER_WITHIN_MS = 10_000;
 
 /** Whether nothing more can happen to it that the rule would judge. */
 export function isDecided(wake: Wake, history: History): boolean {
@@ -16,7 +16,7 @@ export function hangingConnections(history: History): Violation[] {
     const { client, server, port, openedAt, at, answeredAt } = wake;
     const waitedMs = (answeredAt ?? history.now) - at;
     if (waitedMs <= ANSWER_WITHIN_MS || isUnserved(wake, history)) return [];
-    const message = `a connection of client ${client.id} to ${server} sends, and hangs for 8 s`;
+    const message = `a connection of client ${client.id} to ${server} sends, and hangs for 10 s`;
     return [{ rule: 12, since: openedAt, at, client, server, port, message }];
   });
 }

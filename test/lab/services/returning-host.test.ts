@@ -21,6 +21,8 @@ import { HTTP_PORT, POD_PORT, podOf, SpreadCluster } from '../harness/spread-clu
 const COUNT = 24;
 /** Longer than a grant and the grace together. */
 const OFF_MS = 8_000;
+/** A reboot that makes the host suspect, and that ends within the grace if the machine is fast. */
+const QUICK_OFF_MS = 4_500;
 /** Several rounds of the members' pings. */
 const NOTICED_MS = 2_500;
 /** Longer than an agent may be absent from a Node that is not ready. */
@@ -111,12 +113,13 @@ async function untilMoved(): Promise<void> {
 }
 
 /** Afterward, only the kernel runs. It does not forward, so it drops the packets for a VIP. */
-async function reset(t: TestContext, host: Host): Promise<void> {
+async function reset(t: TestContext, host: Host, offMs = OFF_MS): Promise<void> {
   await shell(host, 'ip link set eth0 down');
+  const off = lasting(offMs);
   await host.killAll();
   await must(['ip', 'netns', 'del', podOf(host).namespace]);
   await replaceNetworkStack(lab, host);
-  await lasting(OFF_MS);
+  await off;
   await host.configure({ forwards: false });
   t.after(async () => {
     await addPod(lab, host, 2);
@@ -139,15 +142,17 @@ function setReady({ name }: Host, status: string): Promise<unknown> {
   return cluster.base.api.call('PATCH', `/api/v1/nodes/${name}/status`, patch);
 }
 
-test('a holder is reset', async (t) => {
-  const host = await arrange();
-  const [early, late] = [await hold(t), await hold(t)];
-  await reset(t, host);
-  await untilMoved();
-  await t.test('its clients are reset while only its kernel runs', () => assertReset(early));
-  await bootWithoutPods(host);
-  await t.test('and when it is back without its pod', () => assertReset(late));
-});
+for (const offMs of [OFF_MS, QUICK_OFF_MS]) {
+  test(`a holder is reset, and back after ${offMs} ms`, async (t) => {
+    const host = await arrange();
+    const [early, late] = [await hold(t), await hold(t)];
+    await reset(t, host, offMs);
+    await untilMoved();
+    await t.test('its clients are reset while only its kernel runs', () => assertReset(early));
+    await bootWithoutPods(host);
+    await t.test('and when it is back without its pod', () => assertReset(late));
+  });
+}
 
 test('a drained holder', async (t) => {
   const host = await arrange();

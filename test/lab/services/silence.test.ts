@@ -8,10 +8,11 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { DEFAULT_GRPC_PORT } from '../../../src/config/endpoint.ts';
 import { ApiServer } from '../harness/api-server.ts';
-import { lasting, until } from '../harness/clock.ts';
+import { lasting, monotonicMs, until } from '../harness/clock.ts';
 import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
+import { pauseHost } from '../harness/pause.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { Sampler } from '../harness/sampler.ts';
 import { untilStatus } from '../harness/service.ts';
@@ -20,8 +21,12 @@ import { Streams } from '../harness/streams.ts';
 
 const SILENCE_MS = 2_300;
 /** Longer than a grant and the grace together. */
-const STALL_MS = 5_000;
+const STALL_MS = 8_000;
+/** Longer than a grant, and than the leader's wait for a member that is connecting. */
+const LATE_MS = 5_000;
 const plain = ['10.77.0.201', 'fd77::201'];
+/** Of a `Cluster` Service, whose holder forwards to the pods on other nodes. */
+const anywhere = ['10.77.0.202', 'fd77::202'];
 const spread = ['10.77.0.230', 'fd77::230'];
 
 let lab: Lab;
@@ -34,7 +39,15 @@ before(async () => {
   cluster = await SpreadCluster.form(lab);
   voter = lab.host('n1');
   await ApiServer.startAll(cluster.workers, HTTP_PORT, undefined, (it) => podOf(it).namespace);
+  for (const host of cluster.workers) {
+    for (const { name, address, address6 } of cluster.workers.filter((it) => it !== host)) {
+      await shell(host, `ip route replace 10.244.${name[1]}.0/24 via ${address}`);
+      await shell(host, `ip route replace fd44:${name[1]}::/64 via ${address6}`);
+    }
+  }
   await cluster.expose('plain', plain);
+  await cluster.expose('spread', spread);
+  await cluster.expose('anywhere', anywhere, { spec: { externalTrafficPolicy: 'Cluster' } });
   sampler = await Sampler.start(lab.client);
   await sampler.untilNodes(plain, /^n\d$/);
   // With the lab's own timing, no VIP would move in so short a silence.
@@ -84,6 +97,18 @@ test('a silent holder loses its VIP, and keeps its connections', async () => {
   }
 });
 
+test('a pause of 5 s costs no connection: of a holder, a backend or a spread node', async () => {
+  await sampler.untilNodes(spread, 'n2,n3,n4');
+  await sampler.untilNodes(anywhere, 'n2,n3,n4');
+  await using streams = await streamsTo([...plain, ...anywhere, ...spread]);
+  // Each worker has pods of all three Services, and each VIP is on one of the workers.
+  for (const host of lab.hosts.toReversed()) {
+    await pauseHost(lab, host);
+    await settled();
+    await streams.assertAlive(`after a pause of ${host.name}`);
+  }
+});
+
 test('agents that stall, as on an overloaded host, keep their connections', async () => {
   await using streams = await streamsTo(plain);
   for (const vip of plain) {
@@ -112,7 +137,7 @@ test('speakers that connect late to a restarted voter keep their VIPs', async (t
     `nft 'table inet late { chain in { type filter hook input priority 0; ${rule}; }; }'`,
   );
   await voter.startAgent();
-  await lasting(STALL_MS);
+  await lasting(LATE_MS);
   await shell(voter, 'nft delete table inet late');
   await settled();
   assert.equal(await lapses(), before);
@@ -131,12 +156,12 @@ test('a drained holder keeps its connections behind a queue, and through a stall
     await shell(former, 'tc qdisc del dev eth0 root');
     await streams.assertAlive(`after a queue of ${latency}`);
   }
-  await lab.switch.silence(6_000);
+  await lab.switch.silence(STALL_MS);
   await streams.assertAlive('after a stall');
   for (const host of lab.hosts) assert.doesNotMatch(host.agent.log(), /host\.gone/, host.name);
 });
 
-test('the clients of a dead holder are reset, which is an event', async () => {
+test('the clients of a dead holder are reset, which is an event', async (t) => {
   await settled();
   const [address = ''] = plain;
   await using cleanup = new AsyncDisposableStack();
@@ -145,13 +170,31 @@ test('the clients of a dead holder are reset, which is an event', async () => {
   const [dead = ''] = (await held.report()).servers;
   await lab.switch.cut(dead);
   cleanup.defer(() => lab.switch.heal());
+  const sentAt = monotonicMs();
   assert.deepEqual(await held.speak(), { answered: 0, ended: { ECONNRESET: 1 }, silent: 0 });
+  t.diagnostic(`reset after ${Math.round(monotonicMs() - sentAt)} ms`);
   const holder = await cluster.holderOf(address);
   assert.match(await holder.must(['events']), new RegExp(`${dead} has been silent for too long`));
 });
 
+test('the clients of a dead spread node are reset, and no others', async (t) => {
+  await settled();
+  await sampler.untilNodes(spread, 'n2,n3,n4');
+  const [address = ''] = spread;
+  await using cleanup = new AsyncDisposableStack();
+  const held = await Held.open(lab.client, { address, port: HTTP_PORT, count: 30 });
+  cleanup.defer(() => held.stop());
+  const [dead = ''] = (await held.report()).servers;
+  await lab.switch.cut(dead);
+  cleanup.defer(() => lab.switch.heal());
+  const sentAt = monotonicMs();
+  const { silent } = await held.speak();
+  t.diagnostic(`reset after ${Math.round(monotonicMs() - sentAt)} ms`);
+  const ends = Object.keys((await held.report()).ends);
+  assert.deepEqual({ silent, ends }, { silent: 0, ends: [`${dead} ECONNRESET`] });
+});
+
 test('a spread Service keeps its connections while its holder is silent', async () => {
-  await cluster.expose('spread', spread);
   await sampler.untilNodes(spread, 'n2,n3,n4');
   await using streams = await streamsTo(spread);
   await silenceHolder(spread[0] ?? '', streams);

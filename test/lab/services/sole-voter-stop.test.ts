@@ -1,7 +1,7 @@
 /** No host takes the control-plane VIP over from a sole voter, so it withdraws that VIP last. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
+import { ROUTER_LAG_MS } from '../../../src/services/holder/ring.ts';
 import { createLab } from '../harness/lab.ts';
 import { ProxiedCluster } from '../harness/proxied-cluster.ts';
 import { untilHealthy } from '../harness/service.ts';
@@ -24,5 +24,5 @@ test('a stopping sole voter keeps its VIP while it forwards Service connections'
     return Date.parse(line?.split(' ')[0] ?? '');
   };
   const heldMs = timeOf('vip.withdrawn') - timeOf('agent.stopping');
-  assert.ok(heldMs >= SILENCE_GRACE_MS, `${heldMs} ms`);
+  assert.ok(heldMs >= ROUTER_LAG_MS, `${heldMs} ms`);
 });

@@ -635,8 +635,8 @@ test('an idle connection that sends must get a reply or a reset', () => {
   const release = { states: always({ onQuorumLoss: 'release' }) };
   const cluster = { states: always({ services: [{ ...web, policy: 'Cluster' }] }) };
   for (const kind of ['quick-reboot', 'hung-host', 'hung-agent'] as const) assert.ok(hangs(kind));
-  assert.ok(!hangs('quick-reboot', {}, 22_000));
-  assert.ok(hangs('quick-reboot', {}, 24_000));
+  assert.ok(!hangs('quick-reboot', {}, 24_000));
+  assert.ok(hangs('quick-reboot', {}, 26_000));
   assert.ok(!hangs('power', { fails: between(4, 17) }), 'its VIP is down');
   assert.ok(!hangs('quick-reboot', { holders: (at) => at > 2 && ['n1'] }), 'it had moved');
   const warnings = ['n2 cannot forward Service traffic: it does not answer probes for 10.0.0.9'];
@@ -651,7 +651,7 @@ test('an idle connection that sends must get a reply or a reset', () => {
 test('rule 12 excuses a filter only before the first self-test has found it', () => {
   const rulesAfter = (kind: Fault['kind'], from: number, warnings: string[]): number[] => {
     const history = historyOf({
-      seconds: 40,
+      seconds: 42,
       n2: () => ({ warnings }),
       steps: [[{ kind, host: 'n2', overlaps: false }, from, null]],
       states: [[{ network: 'anti-spoofing' }, 0]],

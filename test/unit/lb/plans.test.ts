@@ -1,10 +1,14 @@
 /** Which backends a kernel plan contains, and their forwarding modes. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { defined } from '../../../src/base/assert.ts';
+import type { KernelPaths } from '../../../src/lb/kernel/paths.ts';
 import { planOf } from '../../../src/lb/kernel/plans.ts';
 import { type RelayView, relayPlanOf } from '../../../src/lb/kernel/relay-members.ts';
+import { RelayPlanner } from '../../../src/lb/kernel/relay-planner.ts';
 import type { DesiredBackend, RelayMember } from '../../../src/lb/ports.ts';
 import type { BackendReport, FrontendReport } from '../../../src/lb/worker/protocol.ts';
+import { ManualClock } from './manual-clock.ts';
 import { frontendOf } from './world.ts';
 
 const MODES = ['masquerade', 'direct', 'tunnel'] as const;
@@ -68,7 +72,7 @@ function relayMembers(
     ownFirst: false,
     isShut: false,
     home: new Set(['10.0.0.20']),
-    absent: { missed: new Set(), dead: new Set() },
+    absent: { missed: new Set(), suspect: new Set(), dead: new Set() },
     reaches: () => true,
     isFamiliar: () => true,
     ...seen,
@@ -86,7 +90,9 @@ test('relayPlanOf() leaves new clients to others if the local firewall may block
 
 test('relayPlanOf() tries an unreachable host last, for existing connections only', () => {
   const missed = new Set(['10.0.0.21']);
-  const members = relayMembers(BACKENDS, { absent: { missed, dead: new Set() } });
+  const members = relayMembers(BACKENDS, {
+    absent: { missed, suspect: new Set(), dead: new Set() },
+  });
 
   assert.deepEqual(
     members.map(({ alive, isLast = false }) => [alive, isLast]),
@@ -123,4 +129,36 @@ test('relayPlanOf() keeps a member whose backend fails the check in reserve', ()
 
   assert.deepEqual(offers('up', 'up', 'down'), ['in turn', 'in turn', 'in reserve']);
   assert.deepEqual(offers('down', 'degraded', 'down'), ['never', 'in turn', 'in reserve']);
+});
+
+test('the relay gives up a suspect host that returns with a refusing backend, and no other', () => {
+  const isTriedAfter = (stage: 'missed' | 'suspect', refuses: boolean): boolean | undefined => {
+    const { name, address } = defined(BACKENDS[1], 'a backend');
+    let hasRelay = true;
+    const kernel = {
+      lacksListener: () => false,
+      strandsClients: () => false,
+      isShut: () => false,
+      unavailable: () => null,
+      reaches: () => hasRelay,
+      forget: () => {
+        hasRelay = false;
+      },
+    };
+    const planner = new RelayPlanner(new ManualClock(), kernel as unknown as KernelPaths, () => {});
+    const relay = { link: 'eth0', macs: [], awaited: [] };
+    const frontend = frontendOf(BACKENDS, { dataPath: 'auto', relay });
+    const plan = planOf(FRONTEND, report(), undefined);
+    const view = { plan, leads: true, home: new Set<string>() };
+    const nobody = planner.absent;
+    planner.absent = { ...nobody, missed: new Set([address]), [stage]: new Set([address]) };
+    planner.plan(frontend, { ...view, report: undefined });
+    planner.absent = nobody;
+    const backends = BACKENDS.map((it) => ({ ...it, refuses: refuses && it.name === name }));
+    const seen = { backends } as unknown as FrontendReport;
+    return planner.plan(frontend, { ...view, report: seen })?.relay?.members[1]?.alive;
+  };
+  assert.equal(isTriedAfter('suspect', true), false);
+  assert.equal(isTriedAfter('suspect', false), true);
+  assert.equal(isTriedAfter('missed', true), true);
 });

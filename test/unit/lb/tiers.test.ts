@@ -234,7 +234,7 @@ for (const other of ['ok', 'refused'] as const) {
     const fixture = new Fixture();
     await fixture.run(2_000, 'silent', 'silent', other);
     assert.ok(fixture.evicted.has('a') && fixture.reset.size === 0);
-    await fixture.run(2_000, 'silent', 'silent', other);
+    await fixture.run(5_000, 'silent', 'silent', other);
     assert.deepEqual([...fixture.reset].sort(), ['a', 'b']);
   });
 }
@@ -251,7 +251,7 @@ test('heartbeats hold back the reset of a backend behind a closed firewall, for 
 test('a backend whose heartbeats have ended is reset at the next probe', async () => {
   const fixture = new Fixture();
   fixture.heard = [FIRST];
-  await fixture.run(5_000, 'silent');
+  await fixture.run(8_000, 'silent');
   fixture.heard = [];
   await fixture.run(1_000, 'silent');
   assert.deepEqual([...fixture.reset], ['a']);
@@ -261,7 +261,7 @@ test("heartbeats do not delay the reset if only the backend's port is blocked", 
   const fixture = new Fixture();
   fixture.heard = [FIRST];
   fixture.agentsAnswer = true;
-  await fixture.run(4_000, 'silent');
+  await fixture.run(7_000, 'silent');
   assert.deepEqual([...fixture.reset], ['a']);
 
   // That answer says nothing about a later silence.
@@ -282,10 +282,10 @@ test('a firewall that opens between a failed probe and the next causes no reset'
   assert.deepEqual([...fixture.reset], []);
 });
 
-test('a silence of 2.5 s resets nothing, whenever it begins', async () => {
+test('a silence of 5 s resets nothing, whenever it begins', async () => {
   const fixture = new Fixture();
   for (let pauseMs = 3_000; pauseMs < 4_000; pauseMs += 50) {
-    await fixture.run(2_500, 'silent');
+    await fixture.run(5_000, 'silent');
     await fixture.run(pauseMs);
   }
   assert.deepEqual([[...fixture.evicted], fixture.reset.size], [['a'], 0]);
@@ -296,9 +296,21 @@ test('in a stall only the local backend answers, and the grace follows afresh', 
   fixture.isCutOff = true;
   await fixture.run(10_000, 'ok', 'silent', 'silent');
   fixture.isCutOff = false;
-  await fixture.run(2_500, 'ok', 'silent', 'silent');
+  await fixture.run(5_000, 'ok', 'silent', 'silent');
   await fixture.run(3_000, 'ok', 'ok', 'silent');
   assert.deepEqual([...fixture.reset], ['c']);
+});
+
+test('a host that reboots within the grace loses its connections when it refuses', async () => {
+  const fixture = new Fixture();
+  await fixture.run(2_000, 'silent');
+  await fixture.run(3_000, 'refused');
+  await fixture.run(3_000);
+  assert.equal(fixture.reset.size, 0, 'its server may be shutting down gracefully');
+  await fixture.run(5_000, 'silent');
+  assert.equal(fixture.reset.size, 0);
+  await fixture.run(1_000, 'refused');
+  assert.deepEqual([...fixture.reset], ['a']);
 });
 
 test('backends that are all unreachable, and return one by one, are not reset', async () => {

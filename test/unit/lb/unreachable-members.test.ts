@@ -118,17 +118,17 @@ class Pair {
 }
 
 for (const [name, timing] of Object.entries(autoSteps)) {
-  test(`with ${name}, a silent host keeps its connections for 2.5 s`, async () => {
+  test(`with ${name}, a silent host keeps its connections for 5 s`, async () => {
     const pair = new Pair(timing);
     await pair.run(500);
-    await pair.run(2_500, { isPlugged: false });
+    await pair.run(5_000, { isPlugged: false });
     assert.deepEqual([pair.isMissed, pair.heard], [true, []]);
     // TCP's backoff delays the next ack.
     await pair.run(1_000, { isPlugged: true, hasAgent: false });
     await pair.run(500, { hasAgent: true });
     assert.deepEqual([pair.isMissed, pair.wasDead, pair.heard], [false, false, ['n2']]);
 
-    await pair.run(name === 'slowest' ? 3_700 : 3_000, { isPlugged: false });
+    await pair.run(6_100, { isPlugged: false });
     assert.ok(pair.isDead);
     await pair.run(300, { isPlugged: true, hasAgent: false });
     assert.ok(!pair.isDead);
@@ -137,7 +137,7 @@ for (const [name, timing] of Object.entries(autoSteps)) {
 
 test('a member that is heard again is not dead, even if no probe is answered', async () => {
   const pair = new Pair();
-  await pair.run(4_000, { isPlugged: false });
+  await pair.run(7_000, { isPlugged: false });
   assert.ok(pair.isDead);
   await pair.run(100, { isPlugged: true, delayMs: Infinity });
   assert.ok(!pair.isDead);
@@ -153,14 +153,14 @@ test('after a stall of 10 s, the grace begins afresh', async () => {
   const pair = new Pair();
   await pair.run(500);
   await pair.run(10_000, { isPlugged: false, isCutOff: true });
-  await pair.run(2_500, { isCutOff: false });
+  await pair.run(5_000, { isCutOff: false });
   assert.ok(!pair.wasDead);
-  await pair.run(600);
+  await pair.run(1_100);
   assert.ok(pair.isDead);
 });
 
 test('a host that stays cut off gives up in the end', async () => {
   const pair = new Pair();
-  await pair.run(13_500, { isPlugged: false, isCutOff: true });
+  await pair.run(16_500, { isPlugged: false, isCutOff: true });
   assert.ok(pair.isDead);
 });

@@ -108,9 +108,9 @@ test('a lasting route survives a lapse of its VIP, but not a revocation', async 
     await clock.advance(releasedMs);
     return counts.splice(0).includes(0);
   };
-  assert.equal(await isWithdrawnAfter(2_500, 1_000), false);
-  assert.equal(await isWithdrawnAfter(2_500, 2_500), true);
-  assert.equal(await isWithdrawnAfter(3_000, 0), true);
+  assert.equal(await isWithdrawnAfter(5_000, 3_000), false);
+  assert.equal(await isWithdrawnAfter(5_000, 5_500), true);
+  assert.equal(await isWithdrawnAfter(6_000, 0), true);
   isNextHop = false;
   assert.equal(await isWithdrawnAfter(0, 0), true);
 });

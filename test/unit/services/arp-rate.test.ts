@@ -69,6 +69,7 @@ for (const size of [4, 20]) {
       assert.ok(leftOutMs <= (passesPings ? 500 : 500 + size * 500), `${leftOutMs} ms`);
       await segment.until(() => viewOf(segment, last) !== 'passive, left out');
       assert.equal(viewOf(segment, last), 'gone, left out');
+      await segment.run(500);
       last.isPlugged = true;
       // It may be booting, which only the lack of beacons can show.
       const returned = 'passesBeacons' in filters ? 'passive, used' : 'passive, left out';
@@ -96,7 +97,7 @@ for (const size of [4, 20]) {
       const adoptedMs = await segment.until(() => allHeld(segment));
       t.diagnostic(`adopted after ${adoptedMs} ms`);
       assert.ok(adoptedMs <= (passesPings ? 800 : 3_000), `${adoptedMs} ms`);
-      await segment.run(4_000);
+      await segment.run(7_000);
       assert.deepEqual(first?.agent?.held(), cluster.vipsOf(defined(first, 'a host')));
       cluster.kill(defined(second, 'a host'));
       await segment.run(5_000);
@@ -138,7 +139,7 @@ test('a host whose beacons end is left out after three rounds, or stays if it an
   await segment.run(700);
   const both = (): string[] => [viewOf(segment, dead), viewOf(segment, stopped)];
   assert.deepEqual(both(), ['passive, left out', 'passive, used']);
-  await segment.run(4_700);
+  await segment.run(5_700);
   assert.deepEqual(both(), ['gone, left out', 'passive, used']);
 
   holder.isPlugged = false;

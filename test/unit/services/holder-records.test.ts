@@ -27,8 +27,10 @@ test('a host that loses power is silent, gone, lost, and may be booting until it
   };
   assert.deepEqual(after(0), [false, false, false, false, false]);
   assert.deepEqual(after(100), [true, false, false, false, false]);
-  assert.deepEqual(after(2_500), [true, true, false, true, false]);
-  assert.deepEqual(after(3_500), [true, true, true, true, true]);
+  assert.deepEqual(after(2_500), [true, false, false, true, false]);
+  assert.deepEqual(after(3_500), [true, false, false, true, true]);
+  assert.deepEqual(after(5_500), [true, true, false, true, true]);
+  assert.deepEqual(after(6_500), [true, true, true, true, true]);
   peer.hear(MAC, 20_000);
   assert.deepEqual([peer.mayBeBooting, peer.hasFailed], [true, true]);
   peer.noteBeacon(MAC, 30_000);

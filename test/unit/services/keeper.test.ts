@@ -270,7 +270,7 @@ test('a VIP is claimed only once older connections are forwarded', async () => {
   assert.deepEqual([nextAtClaim, handovers.completed], [macOf('n2'), []]);
 
   it.neighbors.delete('10.0.0.2');
-  await it.run(4_000, true);
+  await it.run(7_000, true);
   assert.equal(handovers.next.get(KEPT), macOf('n3'));
 
   it.clock.pause(HANDOVER_MS);

@@ -7,6 +7,11 @@ import { type ClusterOptions, Segment } from './segment.ts';
 const vip = '10.0.1.1';
 /** As in {@link Segment}. */
 const GRANT_MS = 1_000;
+const PAUSE_MS = 5_000;
+/** When a client retransmits what it has sent at a host's death, the last two times within 10 s. */
+const RETRANSMISSIONS_MS = [3_000, 6_200] as const;
+/** `RESET_AFTER_NS` in spread.h. */
+const SPREAD_RESET_AFTER_MS = 3_100;
 
 async function begin(options: Partial<ClusterOptions> = {}, passesPings = true) {
   const segment = Object.assign(new Segment(), { passesPings });
@@ -34,11 +39,11 @@ async function begin(options: Partial<ClusterOptions> = {}, passesPings = true) 
 for (const passesPings of [true, false]) {
   const network = passesPings ? 'with pings' : 'without pings';
 
-  test(`a holder that is silent for 2.5 s keeps its connections, ${network}`, async () => {
+  test(`a holder that is silent for 5 s keeps its connections, ${network}`, async () => {
     const { segment, first, second, resets, failOver } = await begin({}, passesPings);
     const silentMs = await failOver();
     assert.ok(silentMs <= GRANT_MS + 20, 'the claim waits for no probe of the silent host');
-    assert.equal(await segment.until(resets, 2_500 - silentMs), Infinity);
+    assert.equal(await segment.until(resets, PAUSE_MS - silentMs), Infinity);
     first.isPlugged = true;
     second.onClaim = () => assert.fail("it has drawn the new holder's clients");
     assert.equal(await segment.until(resets, 5_000), Infinity);
@@ -46,10 +51,10 @@ for (const passesPings of [true, false]) {
     assert.deepEqual(second.warnings, []);
   });
 
-  test(`a dead holder's connections are given up within 3 s, ${network}`, async () => {
+  test(`a dead holder's connections are given up in time, ${network}`, async () => {
     const { segment, second, resets, failOver } = await begin({}, passesPings);
     const goneMs = (await failOver()) + (await segment.until(resets));
-    assert.ok(goneMs <= 3_000, `${goneMs} ms`);
+    assert.ok(goneMs <= (passesPings ? RETRANSMISSIONS_MS[1] : 7_000), `${goneMs} ms`);
     await segment.run(45_000);
     assert.deepEqual(second.warnings, ['host.gone']);
     assert.ok(!second.responder.handovers.next.has(vip), 'the handover has ended');
@@ -57,18 +62,29 @@ for (const passesPings of [true, false]) {
 
   test(`a failed holder that was gone stays so when it answers, ${network}`, async () => {
     const { segment, first, resets, failOver } = await begin({}, passesPings);
-    await segment.run(4_500 - (await failOver()));
+    await segment.run(8_500 - (await failOver()));
     first.isPlugged = true;
     assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
   });
 
   test(`one that answers within a second of being gone is used again, ${network}`, async () => {
     const { segment, first, resets, failOver } = await begin({}, passesPings);
-    await segment.run(3_200 - (await failOver()));
+    await segment.run(6_200 - (await failOver()));
     first.isPlugged = true;
     await segment.run(3_000);
     assert.ok(!resets());
   });
+
+  for (const port of ['refuses', 'drops'] as const) {
+    test(`a holder that reboots within the grace, and ${port} probes, is left out, ${network}`, async () => {
+      const { segment, cluster, first, resets, failOver } = await begin({}, passesPings);
+      await segment.run(PAUSE_MS - (await failOver()));
+      cluster.kill(Object.assign(first, { isPlugged: true, dropsProbes: port === 'drops' }));
+      assert.ok((await segment.until(resets)) <= (passesPings ? 1_000 : 2_500));
+      cluster.start(Object.assign(first, { dropsProbes: false }));
+      assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
+    });
+  }
 
   test(`after a planned move, a host that was gone is used again, ${network}`, async () => {
     const { segment, cluster, first, second, resets } = await begin({}, passesPings);
@@ -96,13 +112,35 @@ for (const passesPings of [true, false]) {
   });
 }
 
+test('a drained host outlasts a pause, and is skipped in time if it dies', async () => {
+  for (let phaseMs = 0; phaseMs < 500; phaseMs += 125) {
+    const { segment, cluster, first, second, resets } = await begin();
+    cluster.move(vip, second);
+    await segment.run(1_000 + phaseMs);
+    first.isPlugged = false;
+    const goneMs = await segment.until(resets);
+    assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+  }
+});
+
+test('a former holder outlasts one pause after another', async () => {
+  const { segment, first, resets, failOver } = await begin();
+  await failOver();
+  for (let pauses = 0; pauses < 2; pauses++) {
+    first.isPlugged = true;
+    assert.equal(await segment.until(resets, 2_000), Infinity);
+    first.isPlugged = false;
+    assert.equal(await segment.until(resets, PAUSE_MS), Infinity);
+  }
+});
+
 for (const aheadMs of [16_000, 30_000, 44_000]) {
-  test(`a drained host outlasts a silence of 4 s, with a clock ${aheadMs} ms ahead`, async () => {
+  test(`a drained host outlasts a silence of 7 s, with a clock ${aheadMs} ms ahead`, async () => {
     const { segment, cluster, first, second, resets } = await begin();
     cluster.move(vip, second, aheadMs);
     await segment.run(5_000);
     first.isPlugged = false;
-    await segment.run(4_800);
+    await segment.run(7_800);
     first.isPlugged = true;
     assert.ok((await segment.until(() => !resets())) <= 2_000);
   });
@@ -127,6 +165,7 @@ test('a holder whose agent was killed, and that reboots a minute later, stays go
   first.isPlugged = false;
   await segment.run(6_000);
   first.isPlugged = true;
+  await segment.run(1_000);
   assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
 });
 
@@ -138,7 +177,7 @@ test('after a stall of 10 s, a former holder gets its grace afresh', async () =>
   for (const host of cluster.hosts.slice(1))
     Object.assign(host, { isPlugged: true, hasGrant: true });
   const goneMs = await segment.until(resets);
-  assert.ok(goneMs >= 2_500 && goneMs <= 4_000, `${goneMs} ms`);
+  assert.ok(goneMs >= 5_500 && goneMs <= 7_000, `${goneMs} ms`);
 });
 
 test('a holder that hangs and is then reset stays gone', async () => {
@@ -148,18 +187,39 @@ test('a holder that hangs and is then reset stays gone', async () => {
   await segment.run(20_000);
   assert.ok(!resets());
   first.isPlugged = false;
-  await segment.run(6_000);
-  first.isPlugged = true;
+  await segment.run(PAUSE_MS);
+  Object.assign(first, { isPlugged: true, isHung: false });
+  await segment.run(1_000);
   assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
 });
 
-test('a node of a spread VIP has the same grace', async () => {
-  const { segment, first, second } = await begin({ isSpread: true });
+test('a node of a spread VIP has the same grace, of which the kernel counts the end', async () => {
+  for (let phaseMs = 0; phaseMs < 200; phaseMs += 50) {
+    const { segment, first, second } = await begin({ isSpread: true });
+    await segment.run(phaseMs);
+    second.isPlugged = false;
+    const { spreads } = first.responder;
+    const skipMs = await segment.until(() => spreads.peers.some(({ state }) => state === 'gone'));
+    assert.ok(skipMs + SPREAD_RESET_AFTER_MS >= PAUSE_MS + 400, `${skipMs} ms`);
+    assert.ok(skipMs <= RETRANSMISSIONS_MS[0], `${skipMs} ms`);
+    assert.ok(RETRANSMISSIONS_MS[0] + SPREAD_RESET_AFTER_MS <= RETRANSMISSIONS_MS[1]);
+    await segment.run(PAUSE_MS - skipMs);
+    assert.deepEqual(first.warnings, []);
+    second.isPlugged = phaseMs === 0;
+    const isUsed = (): boolean => spreads.peers.every(({ state }) => state !== 'gone');
+    assert.equal((await segment.until(isUsed, 1_500)) <= 400, second.isPlugged);
+    assert.deepEqual(first.warnings, second.isPlugged ? [] : ['host.gone']);
+  }
+});
+
+test('while a member has no agent, a silent spread node is skipped only when it is gone', async () => {
+  const { segment, cluster, first, second } = await begin({ isSpread: true });
+  for (const host of cluster.hosts.slice(-1)) cluster.kill(host);
+  await segment.run(2_000);
   second.isPlugged = false;
   const { spreads } = first.responder;
-  const goneMs = await segment.until(() => spreads.peers.some(({ state }) => state === 'gone'));
-  assert.ok(goneMs >= 2_500 && goneMs <= 3_300, `${goneMs} ms`);
-  assert.deepEqual(first.warnings, ['host.gone']);
+  const skipMs = await segment.until(() => spreads.peers.some(({ state }) => state === 'gone'));
+  assert.ok(skipMs > PAUSE_MS && skipMs <= RETRANSMISSIONS_MS[1] + 100, `${skipMs} ms`);
 });
 
 test('a stopping agent forwards for 2.5 s after its VIP has moved', async () => {
@@ -172,7 +232,7 @@ test('a stopping agent forwards for 2.5 s after its VIP has moved', async () => 
 
 /** The first host is the only voter, so it keeps its grant and the others lose theirs. */
 async function adoptedFromSoleVoter() {
-  const { segment, cluster, first } = await begin();
+  const { segment, cluster, first } = await begin({ voters: 1 });
   const silentAt = segment.clock.now();
   first.isPlugged = false;
   for (const host of cluster.hosts.slice(1)) host.hasGrant = false;
@@ -187,7 +247,7 @@ test("an adopter and a silent sole voter keep each other's connections", async (
   const { segment, first, adopter, resets, silentMs } = await adoptedFromSoleVoter();
   assert.ok(silentMs < 2_000);
   first.responder.handovers.connected.add(vip);
-  assert.equal(await segment.until(resets, 2_500 - silentMs), Infinity);
+  assert.equal(await segment.until(resets, PAUSE_MS - silentMs), Infinity);
   first.isPlugged = true;
   assert.ok((await segment.until(() => segment.holders(vip).length === 1)) <= 1_500);
   assert.deepEqual(segment.holders(vip), [first]);
@@ -230,7 +290,7 @@ test('a holder whose connections are not in conntrack passes none to an adopter'
 test('an adopter gives up on a dead sole voter, because other hosts answer', async () => {
   const { segment, adopter, resets, silentMs } = await adoptedFromSoleVoter();
   const goneMs = silentMs + (await segment.until(resets));
-  assert.ok(goneMs <= 5_000, `${goneMs} ms`);
+  assert.ok(goneMs >= 5_500 && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
   await segment.run(45_000);
   assert.ok(!adopter.responder.handovers.next.has(vip), 'the handover has ended');
 });
@@ -244,8 +304,9 @@ test('an adopter that has held the VIP before gives up on a dead owner too', asy
   first.hasGrant = false;
   const passesOn = (): boolean => first.responder.handovers.next.get(vip) === second.mac;
   assert.ok((await segment.until(passesOn)) < Infinity);
-  await segment.run(6_000);
+  await segment.run(PAUSE_MS);
   second.isPlugged = true;
+  await segment.run(1_000);
   assert.equal(await segment.until(passesOn, 5_000), Infinity);
   assert.deepEqual(segment.holders(vip), [first]);
 });
