@@ -315,7 +315,7 @@ test('a drained member is excused only from standing in for a silent member', as
   assert.ok(!(await mustBeServed(afterDrainOf(['n3'], 'power', 'n2'))));
   assert.ok(await mustBeServed(afterDrainOf(['n2'], 'power', 'n3')), 'it held the VIP');
   assert.ok(await mustBeServed(afterDrainOf(['n3'], 'no-forwarding', 'n2')), 'n2 can hold it');
-  assert.ok(await mustBeServed(afterDrainOf(['n2', 'n3'], 'power', 'n2')), 'both are drained');
+  assert.ok(await mustBeServed(afterDrainOf(['n2', 'n3'], 'power', 'n4')), 'n4 has no pod');
 });
 
 test('without a quorum, a VIP of a `keep` pool must stay up and fail over', async () => {

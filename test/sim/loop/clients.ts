@@ -113,8 +113,11 @@ export class Clients {
     // A member adopts a VIP only while it hears another host. On a real link that can be the
     // gateway, but the model has none.
     const attached = this.#site.machines.filter((it) => it.isAttached(pool.subnet));
-    const holders = this.served.get(address)?.holders ?? [];
-    return candidates.some((it) => attached.length > 1 || holders.includes(it));
+    const { at = 0, holders = [] } = this.served.get(address) ?? {};
+    // A holder whose agent has restarted must adopt its own VIP too.
+    const stillHolds = (it: Machine): boolean =>
+      holders.includes(it) && (it.started?.startedAt ?? 0) <= at;
+    return candidates.some((it) => attached.length > 1 || stillHolds(it));
   }
 
   /** Whether nothing else has or wants the address that the Service requests, if any. */

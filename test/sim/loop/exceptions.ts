@@ -13,7 +13,7 @@ import type { Machine } from './machine.ts';
 import type { Rule, Wrong } from './rules.ts';
 import { addressesOf, damage, isOn, keyOf, subnetOf } from './scenario.ts';
 import type { Site } from './site.ts';
-import type { Steps } from './steps.ts';
+import type { ActiveFault, Steps } from './steps.ts';
 
 export interface Situation extends Site {
   readonly steps: Steps;
@@ -35,6 +35,8 @@ const LATE_ALARM_MS: Millis = 60_000;
 const CLAIMED_MS: Millis = 10_000;
 /** An edit or a restart can take a VIP from its holder this much later. */
 const SETTLES_MS: Millis = 3_000;
+/** The leader takes a member for live until its grant has ended, which it has by then. */
+const NOTICED_MS: Millis = 6_000;
 
 export const exceptions: readonly Exception[] = [
   {
@@ -195,19 +197,22 @@ function withoutAgent({ faults }: Steps): Machine[] {
 
 /** Whether only drained members are left for a VIP that another member should hold. */
 function needsStandIn(client: Client, situation: Situation): boolean {
-  const { steps, clients } = situation;
+  const { steps } = situation;
   const { service, candidates } = client;
   const isDrained = ({ name }: Machine): boolean => steps.isDrained(name);
   if (service === null || candidates.length === 0 || !candidates.every(isDrained)) return false;
   if (holdersOf(client, situation).length > 0 || hasDroppedVip(client, situation)) return false;
   const mayHold = ({ name, plan }: Machine): boolean =>
     plan.isNode && (service.policy === 'Cluster' || service.pods.includes(name));
-  // If all members that may hold the VIP are drained, the leader still chooses one of them.
-  return withoutAgent(steps).some((it) => mayHold(it) && !(isDrained(it) && clients.hasQuorum));
+  return withoutAgent(steps).some(mayHold);
 }
 
 /** Whether a sound member held the VIP last, and nothing has happened that would take it away. */
 function hasDroppedVip(client: Client, { clients, steps }: Situation): boolean {
+  // A drain that meets a fault can move the VIP to the faulty member, before the leader knows.
+  const meetsDrain = ({ beganAt }: ActiveFault): boolean =>
+    steps.drainedAt > beganAt - SETTLES_MS && steps.drainedAt < beganAt + NOTICED_MS;
+  if ([...steps.faults].some(meetsDrain)) return false;
   const { at = 0, holders = [] } = clients.served.get(client.address ?? '') ?? {};
   const changedAt = Math.max(steps.healedAt, clients.editedAt.get(client.name) ?? 0);
   return client.candidates.some(

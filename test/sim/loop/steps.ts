@@ -28,6 +28,7 @@ export interface ActiveFault extends Fault {
   /** The Services that existed when the fault began. */
   readonly services: readonly Service[];
   readonly machines: readonly Machine[];
+  readonly beganAt: Millis;
   readonly heal: () => void;
 }
 
@@ -38,6 +39,8 @@ export class Steps {
   desired: Desired;
   /** When a fault last ended. */
   healedAt: Millis = -Infinity;
+  /** When a drain last began. */
+  drainedAt: Millis = -Infinity;
   readonly #site: Site;
   #lastTarget: Machine | undefined;
 
@@ -85,6 +88,7 @@ export class Steps {
       case 'commit':
         return this.#commit(step.desired);
       case 'drain':
+        this.drainedAt = world.now;
         return machine !== undefined && drain(machine.name, true);
       case 'undrain':
         for (const { name } of machines) if (this.isDrained(name)) await drain(name, false);
@@ -116,7 +120,8 @@ export class Steps {
         this.healedAt = world.now;
         undo();
       };
-      const active = { ...fault, machines, heal, services: [...kubernetes.services.values()] };
+      const services = [...kubernetes.services.values()];
+      const active = { ...fault, machines, heal, services, beganAt: world.now };
       this.faults.add(active);
       return active;
     };
