@@ -120,6 +120,7 @@ function ipv6Note({ forIpv6 }: Distribution, { ownIpv6 }: ApiEndpoint): string {
     "Kubernetes would take an IPv6 VIP for this host's own address. To prevent that,\n" +
     `${forIpv6(ownIpv6)}.\n` +
     'It also needs IPv6 forwarding, with which the kernel drops the default route of a router\n' +
-    'advertisement. If this host has such a route, first set accept_ra=2 on its interface.\n\n'
+    'advertisement. If this host has such a route, first run this for its interface:\n' +
+    '  sysctl -w net.ipv6.conf.INTERFACE.accept_ra=2 > /etc/sysctl.d/accept-ra.conf\n\n'
   );
 }
