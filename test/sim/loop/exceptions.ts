@@ -1,6 +1,6 @@
 /**
  * Where a rule does not hold. Each exception needs a reason why MetalLB or keepalived would fail
- * that client too, or a price that the README states. A false alarm fails no client, and needs a
+ * that client too, or a price that the manual states. A false alarm fails no client, and needs a
  * reason why no member can know better. A run of many seeds counts the exceptions.
  *
  * Each exception also needs a situation in ../loop-exceptions.test.ts, which shows that a total
@@ -42,7 +42,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A Service waits for the address of a deleted Service of another namespace',
     rules: ['served'],
-    reason: 'the README states the reservation as a price',
+    reason: 'the manual states the reservation as a price',
     isBrief: true,
     applies: ({ client }, { world, clients, kubernetes }) => {
       const last = clients.lastUsers.get(client?.service?.address ?? '');
@@ -130,7 +130,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: "A member that cannot reach a holder's agent calls its VIP unserved",
     rules: ['verdict'],
-    reason: 'to that member the holder looks dead; the README states this false alarm',
+    reason: 'to that member the holder looks dead; the manual states this false alarm',
     applies: ({ client, alarmedMember }, situation) => {
       const member = situation.machines.find(({ name }) => name === alarmedMember);
       if (member === undefined) return false;
@@ -142,7 +142,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: "A new Service gets an address for which a stopped agent's kernel still answers",
     rules: ['verdict'],
-    reason: 'no agent can confirm what that kernel serves; the README states this false alarm',
+    reason: 'no agent can confirm what that kernel serves; the manual states this false alarm',
     applies: ({ client, alarmedMember }, situation) => {
       const service = situation.kubernetes.services.get(client?.name ?? '');
       if (alarmedMember === undefined || service === undefined) return false;
@@ -156,7 +156,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'A holder that has failed the probe stays blamed while no other member can probe it',
     rules: ['verdict'],
-    reason: 'the leader has only the last evidence; the README states this false alarm',
+    reason: 'the leader has only the last evidence; the manual states this false alarm',
     applies: ({ client, alarmedMember, message }, situation) =>
       alarmedMember !== undefined &&
       message.includes('service-not-forwarded') &&
@@ -165,7 +165,7 @@ export const exceptions: readonly Exception[] = [
   {
     name: 'An address conflict, or a node that was down, is still reported for a minute',
     rules: ['verdict'],
-    reason: 'a device leaves in silence, and a kubelet reports late; the README states this delay',
+    reason: 'a device leaves in silence, and a kubelet reports late; the manual states this delay',
     isBrief: true,
     applies: ({ client, message }, { world, steps }) =>
       client === undefined &&
