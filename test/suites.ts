@@ -182,6 +182,7 @@ export function runsAlone(file: string): boolean {
     'lab/balancing/large-spec',
     'lab/balancing/lb-kernel',
     'lab/balancing/lb-places',
+    'lab/balancing/matrix',
     'lab/balancing/two-faults',
     'lab/vip/many-vips',
     'lab/failover/default-timing',
