@@ -41,6 +41,8 @@ export interface Backend {
   late: LateAnswer | null;
   /** When the last probe began. */
   probedAt: Millis;
+  /** Set once the backend has left the frontend, if it is probed for a while longer. */
+  checkedUntil: Millis | null;
 }
 
 export function newBackend(desired: DesiredBackend, nowWallMs: number, id = desired.name): Backend {
@@ -61,6 +63,7 @@ export function newBackend(desired: DesiredBackend, nowWallMs: number, id = desi
     probe: null,
     late: null,
     probedAt: Number.NEGATIVE_INFINITY,
+    checkedUntil: null,
   };
 }
 

@@ -78,6 +78,8 @@ const REOPEN_MS: Millis = 500;
  * time.
  */
 const PENALTY_MS: Millis = 5_000;
+/** How long a backend is still probed after it has left a UDP frontend. */
+export const CHECK_REMOVED_MS: Millis = 600_000;
 
 /**
  * How long the listener stays open after a kernel path has taken over. Clients that were already
@@ -282,8 +284,13 @@ export class Frontend {
       }
       unnamed.delete(backend);
       backends.set(desired.name, Object.assign(backend, { desired, name: desired.name }));
+      backend.checkedUntil = null;
     }
-    for (const backend of unnamed) this.#probes.stop(backend);
+    for (const backend of unnamed) {
+      const isKept = this.#keepChecking(backend) && !backends.has(backend.name);
+      if (isKept) backends.set(backend.name, backend);
+      else this.#probes.stop(backend);
+    }
     this.#backends = backends;
     // Probe the new backends before `#judge` runs. If health checks are off, a probe passes at
     // once, so `#judge` finds usable backends and does not close the listener.
@@ -297,6 +304,22 @@ export class Frontend {
     const first = this.#firstServers.get(name) ?? endpoint;
     this.#firstServers.set(name, first);
     return first === endpoint ? name : `${name} ${endpoint}`;
+  }
+
+  /**
+   * Keeps a backend that has left a UDP frontend as a draining one, and returns whether it does.
+   * The backend's flows stay with it for as long as their clients send. If its server then stops,
+   * only a failed health check can end them, so that they reach another backend.
+   */
+  #keepChecking(backend: Backend): boolean {
+    const { protocol, healthCheck } = this.#desired;
+    if (!this.#leads || protocol !== 'udp' || healthCheck.type === 'none') return false;
+    const now = this.#deps.clock.now();
+    backend.checkedUntil ??= now + CHECK_REMOVED_MS;
+    // Its former name may now be that of another server.
+    backend.name = `${backend.id} (removed)`;
+    backend.desired = { ...backend.desired, draining: true };
+    return now < backend.checkedUntil;
   }
 
   /** Recomputes everything that depends on the backends' health. */
@@ -416,6 +439,7 @@ export class Frontend {
     const silent = isMissing && !health.acceptsTcp && !health.refuses;
     const gone = isMissing && (hadVanished || !silent || this.#resetVeto.isGraceOver(backend));
     this.#know(backend, unlessSame(before, { ...health, gone, silent }));
+    if (backend.checkedUntil !== null && !this.#keepChecking(backend)) this.#reconcile();
   }
 
   #passedLate(backend: Backend): void {

@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import type { DesiredBackend, DesiredFrontend } from '../../../src/lb/ports.ts';
 import type { ProxyBackend } from '../../../src/lb/tcp/messages.ts';
-import { ACCEPT_GRACE_MS, Frontend } from '../../../src/lb/worker/frontend.ts';
+import { ACCEPT_GRACE_MS, CHECK_REMOVED_MS, Frontend } from '../../../src/lb/worker/frontend.ts';
 import { ManualClock } from './manual-clock.ts';
 import { Backend, frontendOf } from './world.ts';
 
@@ -22,6 +22,7 @@ class Bench {
   #lastFd = 10;
   planned: readonly ProxyBackend[] = [];
   readonly reset: string[] = [];
+  readonly dead = new Set([DEAD]);
   #desired: DesiredFrontend = frontendOf([backend]);
   readonly frontend = new Frontend(this.#assignment(true), true, {
     clock: this.clock,
@@ -30,8 +31,8 @@ class Bench {
     createProber:
       () =>
       async ({ address }) => ({
-        acceptsTcp: address !== DEAD,
-        healthy: address !== DEAD,
+        acceptsTcp: !this.dead.has(address),
+        healthy: !this.dead.has(address),
         reason: '',
       }),
     onChange: () => undefined,
@@ -126,3 +127,46 @@ for (const [change, survivor] of [
     );
   });
 }
+
+const udp = {
+  protocol: 'udp',
+  healthCheck: { ...frontendOf([]).healthCheck, intervalMs: 10_000 },
+} as const;
+
+/** A UDP frontend in which another server has just taken the place and the name of `backend`. */
+async function afterReplacement(): Promise<Bench> {
+  const bench = new Bench();
+  bench.change([backend], udp);
+  await bench.clock.advance(60_000);
+  bench.change([{ ...backend, address: '10.0.0.2' }], udp);
+  await bench.clock.advance(60_000);
+  return bench;
+}
+
+const plannedIn = ({ planned }: Bench): string => planned.map(({ address }) => address).join();
+
+test('a removed UDP backend keeps its flows until its server stops', async () => {
+  const bench = await afterReplacement();
+  assert.deepEqual([plannedIn(bench), bench.reset], ['10.0.0.2', []]);
+
+  bench.dead.add(backend.address);
+  await bench.clock.advance(60_000);
+
+  assert.deepEqual(bench.reset, [backend.name]);
+  // By this report, the agent ends the flows of the kernel's data paths.
+  const gone = bench.frontend.report().backends.filter((each) => each.gone);
+  assert.deepEqual(
+    gone.map(({ address }) => address),
+    [backend.address],
+  );
+});
+
+test('a removed UDP backend is forgotten in the end, unless it has returned', async () => {
+  const [left, returned] = [await afterReplacement(), await afterReplacement()];
+  returned.change([backend], udp);
+
+  for (const bench of [left, returned]) await bench.clock.advance(CHECK_REMOVED_MS + 60_000);
+
+  assert.deepEqual([plannedIn(left), plannedIn(returned)], ['10.0.0.2', backend.address]);
+  for (const { frontend } of [left, returned]) assert.equal(frontend.report().backends.length, 1);
+});
