@@ -423,6 +423,8 @@ export interface Forwarder {
 export interface Path {
   readonly kind: Forwarder['kind'];
   readonly port: number;
+  /** The test's connections use TCP all the same, but the firewall is checked for UDP. */
+  readonly isUdp?: boolean;
   /** For `relay`: the VIP, its interface on this host, and the MACs of all members. */
   readonly vip?: string;
   readonly link?: string;
@@ -494,6 +496,7 @@ export interface SelfTest<Other = never> {
   detour?(
     vip: string,
     backends: readonly { readonly address: string; readonly port: number }[],
+    isUdp?: boolean,
   ): Promise<string | null>;
   /**
    * Checks whether the kernel path would bypass this host's firewall. The input firewall does not
@@ -501,7 +504,7 @@ export interface SelfTest<Other = never> {
    * Resolves with a description of that, or with null if the firewall accepts arbitrary clients.
    * Never rejects.
    */
-  keepsOut?(vip: string, port: number): Promise<string | null>;
+  keepsOut?(vip: string, port: number, isUdp?: boolean): Promise<string | null>;
   /** Describes an input rule that DNAT from `vip` to `backend` bypasses, or null. Never rejects. */
   bypassesFirewall?(
     vip: Pick<ForwardPlan, 'address' | 'port'>,

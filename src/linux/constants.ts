@@ -14,6 +14,7 @@ export const IPPROTO_IPV6 = 41;
 /** The sender supplies the IP header. */
 export const IPPROTO_RAW = 255;
 export const IPPROTO_TCP = 6;
+export const IPPROTO_UDP = 17;
 export const IPV6_MULTICAST_HOPS = 18;
 export const IPV6_MULTICAST_LOOP = 19;
 export const TCP_ESTABLISHED = 1;

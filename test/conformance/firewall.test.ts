@@ -137,6 +137,22 @@ for (const rules of alike) {
   });
 }
 
+for (const iptables of ['iptables', 'iptables-legacy']) {
+  test(`${iptables} rules apply to UDP clients only if they match UDP and the port`, async () => {
+    for (const [match, isBlocked] of [
+      ['-p udp --dport 53', true],
+      ['-p udp ! --dport 54', true],
+      ['-p udp --dport 54', false],
+      ['-p udp ! --dport 53', false],
+      ['-p tcp --dport 53', false],
+    ] as const) {
+      set(['-F INPUT', `-A INPUT -s 192.0.2.7 ${match} -j DROP`], iptables);
+      const chain = await firewall.chainAgainstSome('10.0.0.100', 53, true);
+      assert.equal(chain !== null, isBlocked, match);
+    }
+  });
+}
+
 /** Rules for packets that arrive on eth0 or eth1 and leave by eth0. */
 const inBetween: readonly (readonly [rule: string, by: string, isInTheWay: boolean])[] = [
   ['-A FORWARD -i eth1 -j DROP', 'eth1', true],

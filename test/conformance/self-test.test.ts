@@ -141,6 +141,20 @@ suite('a self-test', () => {
       assert.equal(await selfTest.keepsOut?.(vip, PORT), null);
       run('nft flush ruleset');
     });
+
+    test(`tells the UDP port of ${vip} from the TCP port`, async () => {
+      const tables = vip.includes(':') ? 'ip6tables' : 'iptables';
+      for (const admitted of ['udp', 'tcp']) {
+        run(`${tables} -A INPUT -m conntrack --ctstate INVALID -j DROP`);
+        run(`${tables} -A INPUT -p ${admitted} --dport ${PORT} -j ACCEPT`);
+        run(`${tables} -A INPUT -j DROP`);
+        for (const protocol of ['udp', 'tcp']) {
+          const said = await selfTest.keepsOut?.(vip, PORT, protocol === 'udp');
+          assert.equal(said === null, protocol === admitted, `${protocol}: ${said}`);
+        }
+        run('nft flush ruleset');
+      }
+    });
   }
 
   test('distinguishes remote hosts from this one', () => {

@@ -49,7 +49,13 @@ export function candidateOf(
   const { name, address: vip, port, relay } = frontend;
   const isChosen = frontend.dataPath === 'auto';
   if (kind !== 'relay' || relay === undefined || 'problem' in relay) {
-    return { name, vip, isChosen, backends, path: { kind, port } };
+    return {
+      name,
+      vip,
+      isChosen,
+      backends,
+      path: { kind, port, isUdp: frontend.protocol === 'udp' },
+    };
   }
   const { link, macs, awaited } = relay;
   const ready = backends.filter(({ address }) => !awaited.includes(address));

@@ -299,17 +299,21 @@ export class SelfTests {
     const [first] = remote;
     if (first === undefined) return;
     const { vip, path, isChosen = false } = candidate;
+    const { isUdp = false } = path;
     const { selfTest } = this.#deps;
     // The check of this host's routes is skipped for the relay. There, each member replies by its
     // own routes, as it does to its other clients.
     if (vip !== undefined && path.kind !== 'relay') {
       const ends = remote.map(({ address, port }) => hostPort(address, port));
-      yield [`detour ${vip} ${ends}`, () => objection(selfTest.detour?.(vip, remote))];
+      yield [
+        `detour ${vip} ${ends} ${isUdp}`,
+        () => objection(selfTest.detour?.(vip, remote, isUdp)),
+      ];
     }
     // Check whether the path would admit clients that the input firewall blocks. IPVS needs no such
     // check: it runs after the input hook, so it bypasses no rule.
     if (vip !== undefined && (path.kind === 'nftables' || (path.kind === 'relay' && isChosen))) {
-      const name = `firewall ${vip} ${path.port}`;
+      const name = `firewall ${vip} ${path.port} ${isUdp}`;
       yield [name, () => this.#checkFirewall(candidate, vip, first), 'firewall'];
     } else if (vip !== undefined && path.kind === 'relay') {
       // With the relay, each member's input rules still apply. But they see the backend's address
@@ -323,7 +327,7 @@ export class SelfTests {
     }
     for (const target of remote) {
       const name = `${pathOf(path, hasReply())} ${hostPort(target.address, target.port)}`;
-      yield [name, () => this.#try(target, path), target];
+      yield [name, () => this.#try(target, candidate), target];
     }
   }
 
@@ -368,7 +372,7 @@ export class SelfTests {
 
   async #checkFirewall({ name, path }: Candidate, vip: string, remote: Target): Promise<Result> {
     const { selfTest, connects } = this.#deps;
-    const result = await objection(selfTest.keepsOut?.(vip, path.port));
+    const result = await objection(selfTest.keepsOut?.(vip, path.port, path.isUdp));
     if (result === null || !this.trust(name).works) return result;
     // A fault in the firewall counts against the path only if a direct connection works. If that
     // fails too, the firewall may be reloading and dropping all new connections, and no other data
@@ -376,12 +380,18 @@ export class SelfTests {
     return (await connects(remote)) ? result : null;
   }
 
-  async #try(target: Target, path: Path): Promise<Result> {
+  async #try(target: Target, { path, vip }: Candidate): Promise<Result> {
     const { selfTest, connects } = this.#deps;
     const fault = await selfTest.run(target, path);
     if (fault === null) return { fault };
     // A failure of the backend itself is not a fault of the data path.
     if (this.#stopped || !(await connects(target))) return null;
+    // With IPVS, the probe passes the input firewall, which may admit this port only for UDP.
+    if (path.kind === 'ipvs' && path.isUdp === true && vip !== undefined) {
+      const admits = async (isUdp: boolean): Promise<boolean> =>
+        (await selfTest.keepsOut?.(vip, path.port, isUdp)) == null;
+      if ((await admits(true)) && !(await admits(false))) return null;
+    }
     return typeof fault === 'string' ? { fault } : { fault: null, declined: fault.declined };
   }
 
@@ -501,6 +511,7 @@ function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
   const settings = ({ path, vip, isChosen }: Candidate) => [
     path.kind,
     path.port,
+    path.isUdp,
     path.link,
     vip,
     isChosen,
@@ -521,9 +532,9 @@ function isSameTest(one: Candidate, other: Candidate | undefined): boolean {
  * Once one backend has replied (`isPortOpen`), the firewall is known to admit that port, so the key
  * of the remaining probes omits it.
  */
-function pathOf({ kind, port, vip, link }: Path, isPortOpen: boolean): string {
+function pathOf({ kind, port, isUdp = false, vip, link }: Path, isPortOpen: boolean): string {
   if (kind === 'relay') return `${kind} ${vip} ${port} ${link}`;
-  return kind === 'ipvs' && !isPortOpen ? `${kind} ${port}` : kind;
+  return kind === 'ipvs' && !isPortOpen ? `${kind} ${port} ${isUdp}` : kind;
 }
 
 const NO_LISTENER = 'has no listening socket here (a NodePort or hostPort?), so it needs the proxy';

@@ -4,6 +4,7 @@
  * Pure. If the rule has an expression that this module does not understand, the result is that it
  * may match, for all clients alike.
  */
+import { IPPROTO_TCP, IPPROTO_UDP } from '../constants.ts';
 import type { ClientLink } from '../host/client-links.ts';
 import { decodeAttributes, fromCString, u32 } from '../netlink/message.ts';
 import { evaluateMatch } from './xtables-match.ts';
@@ -13,6 +14,8 @@ export interface Packet {
   /** The packet's destination address, as 4 or 16 bytes. */
   readonly to: Uint8Array;
   readonly port: number;
+  /** The packet is a UDP datagram instead of a SYN. */
+  readonly isUdp?: boolean;
   /** The client's address, if it is known. */
   readonly from?: Uint8Array | null;
   /** The input and output interfaces of a forwarded packet. */
@@ -71,9 +74,12 @@ const VERDICTS: ReadonlyMap<number, Verdict['kind']> = new Map([
 ]);
 const DROP: Verdict = { kind: 'drop', chain: '' };
 const STATELESS = ['payload', 'meta', 'ct', 'bitwise', 'cmp', 'range', 'lookup'];
-const TCP = 6;
 const DPORT_AT = 2;
 const LOOPBACK = 127;
+
+export function protocolOf({ isUdp }: Packet): number {
+  return isUdp === true ? IPPROTO_UDP : IPPROTO_TCP;
+}
 
 export function evaluateRule(expressions: Buffer, packet: Packet): Outcome {
   const evaluation = new RuleEvaluation(packet);
@@ -235,7 +241,7 @@ class RuleEvaluation {
     const { family, from, to } = this.#packet;
     const [protocolAt, sourceAt, size] = family === 4 ? [9, 12, 4] : [6, 8, 16];
     const targetAt = sourceAt + size;
-    if (offset === protocolAt && length === 1) return Buffer.from([TCP]);
+    if (offset === protocolAt && length === 1) return Buffer.from([protocolOf(this.#packet)]);
     if (offset >= targetAt && offset + length <= targetAt + size) {
       return Buffer.from(to.subarray(offset - targetAt, offset - targetAt + length));
     }
@@ -246,7 +252,7 @@ class RuleEvaluation {
   }
 
   #meta(key: number): Value {
-    if (key === META.l4proto) return Buffer.from([TCP]);
+    if (key === META.l4proto) return Buffer.from([protocolOf(this.#packet)]);
     // NFPROTO_IPV4, NFPROTO_IPV6
     if (key === META.nfproto) return Buffer.from([this.#packet.family === 4 ? 2 : 10]);
     const { links, arrivals } = this.#packet;

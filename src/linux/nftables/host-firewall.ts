@@ -3,10 +3,10 @@
  * find because its packets do not match them. These are `input` rules that drop some clients, which
  * DNAT would let past, and `forward` rules that apply to one interface only.
  *
- * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a SYN of which
- * everything but the source is known. If the outcome is uncertain, a rule that tests the source is
- * assumed to drop some client. Rules for pods' interfaces are ignored, because a CNI enforces the
- * same policy on forwarded packets, so that DNAT lets nothing past it.
+ * The rules of nftables, iptables-nft and iptables-legacy are evaluated for a client's first
+ * packet, of which everything but the source is known. If the outcome is uncertain, a rule that
+ * tests the source is assumed to drop some client. Rules for pods' interfaces are ignored, because
+ * a CNI enforces the same policy on forwarded packets, so that DNAT lets nothing past it.
  */
 
 import { type AddressPort, ipFamily, parseIp } from '../../base/ip.ts';
@@ -79,8 +79,8 @@ export class Firewall {
   }
 
   /** The input chain that drops some clients of VIP:port by their source, or null. */
-  async chainAgainstSome(vip: string, port: number): Promise<string | null> {
-    const drops = await this.#find('input', vip, { port });
+  async chainAgainstSome(vip: string, port: number, isUdp = false): Promise<string | null> {
+    const drops = await this.#find('input', vip, { port, isUdp });
     return drops.find(({ clients }) => clients === 'some')?.chain ?? null;
   }
 
@@ -88,20 +88,25 @@ export class Firewall {
    * Finds an input chain that DNAT would bypass: one with a rule that drops packets addressed to
    * `vip`, but not packets addressed to `translated`. Returns null if there is none.
    */
-  async chainBypassed(vip: AddressPort, translated: AddressPort): Promise<string | null> {
-    const before = await this.#find('input', vip.address, { port: vip.port });
+  async chainBypassed(
+    vip: AddressPort,
+    translated: AddressPort,
+    isUdp = false,
+  ): Promise<string | null> {
+    const before = await this.#find('input', vip.address, { port: vip.port, isUdp });
     if (before.length === 0) return null;
-    const after = await this.#find('input', translated.address, { port: translated.port });
+    const after = await this.#find('input', translated.address, { port: translated.port, isUdp });
     const kept = new Set(after.map(({ chain, rule }) => `${chain} ${rule}`));
     return before.find(({ chain, rule }) => !kept.has(`${chain} ${rule}`))?.chain ?? null;
   }
 
   /** The forward chain that drops any client's packets between these interfaces, or null. */
   async chainInBetween(
-    backend: AddressPort,
+    { address, port }: AddressPort,
     links: { readonly from: string; readonly to: string },
+    isUdp = false,
   ): Promise<string | null> {
-    const [drop] = await this.#find('forward', backend.address, { port: backend.port, links });
+    const [drop] = await this.#find('forward', address, { port, links, isUdp });
     return drop?.chain ?? null;
   }
 
@@ -128,7 +133,7 @@ export class Firewall {
   async #find(
     hook: Hook,
     address: string,
-    rest: Pick<Packet, 'port' | 'links'>,
+    rest: Pick<Packet, 'port' | 'links' | 'isUdp'>,
   ): Promise<readonly ChainDrop[]> {
     const family = ipFamily(address);
     const to = parseIp(address);

@@ -1,8 +1,8 @@
 /** Evaluates iptables-legacy rules for a SYN from an unknown client. Pure. */
 
-import { IFNAMSIZ, IPPROTO_TCP } from '../constants.ts';
+import { IFNAMSIZ } from '../constants.ts';
 import { fromCString } from '../netlink/message.ts';
-import type { Outcome, Packet, Verdict } from './evaluate-rule.ts';
+import { type Outcome, type Packet, protocolOf, type Verdict } from './evaluate-rule.ts';
 import type { LegacyChain } from './legacy-tables.ts';
 import { evaluateMatch, type Match } from './xtables-match.ts';
 
@@ -69,7 +69,8 @@ export function legacyChainName({ entries, firstRule }: LegacyChain, offset: num
     : fromCString(entries.subarray(offset - CHAIN_NAME_BYTES, offset));
 }
 
-function headerMatches(entry: Buffer, { family, to, links, arrivals }: Packet): readonly Match[] {
+function headerMatches(entry: Buffer, packet: Packet): readonly Match[] {
+  const { family, to, links, arrivals } = packet;
   const layout = ENTRY[family];
   const inverting = (flag: number, match: Match): Match =>
     typeof match === 'boolean' && (entry.readUInt8(layout.inversions) & flag) !== 0
@@ -91,7 +92,7 @@ function headerMatches(entry: Buffer, { family, to, links, arrivals }: Packet): 
       IPT_INV.viaOut,
       matchLink(links?.to ?? '', pattern(layout.links + IFNAMSIZ, IFNAMSIZ)),
     ),
-    inverting(IPT_INV.proto, protocol === 0 || protocol === IPPROTO_TCP),
+    inverting(IPT_INV.proto, protocol === 0 || protocol === protocolOf(packet)),
     inverting(IPT_INV.frag, !isForFragments),
   ];
 }

@@ -14,6 +14,7 @@ const TCP_SYN = 2;
 /** linux/netfilter/xt_tcpudp.h, xt_multiport.h, xt_conntrack.h */
 const XT_TCP_INV_DSTPT = 2;
 const XT_TCP_INV_FLAGS = 4;
+const XT_UDP_INV_DSTPT = 2;
 const XT_MULTIPORT_DESTINATION = 1;
 const XT_CONNTRACK_STATE = 1;
 const XT_CONNTRACK_ORIGSRC = 4;
@@ -26,6 +27,7 @@ export function evaluateMatch(name: string, info: Buffer, port: number): Match {
   if (BY_SOURCE.includes(name)) return 'source';
   if (name === 'comment') return true;
   if (name === 'tcp') return tcp(info, port);
+  if (name === 'udp') return udp(info, port);
   if (name === 'multiport') return multiport(info, port);
   return name === 'conntrack' ? conntrack(info) : null;
 }
@@ -34,12 +36,21 @@ export function evaluateMatch(name: string, info: Buffer, port: number): Match {
 function tcp(info: Buffer, port: number): Match {
   if (info.length < 12) return null;
   const isInverted = (flag: number): boolean => (info.readUInt8(11) & flag) !== 0;
-  const hasPort = port >= info.readUInt16LE(4) && port <= info.readUInt16LE(6);
-  if (hasPort === isInverted(XT_TCP_INV_DSTPT)) return false;
   const hasFlags = (TCP_SYN & info.readUInt8(9)) === info.readUInt8(10);
   if (hasFlags === isInverted(XT_TCP_INV_FLAGS)) return false;
+  const hasPorts = ports(info, port, isInverted(XT_TCP_INV_DSTPT));
+  return hasPorts === true && info.readUInt8(8) !== 0 ? null : hasPorts;
+}
+
+/** struct xt_udp: source ports, destination ports, inversions. */
+function udp(info: Buffer, port: number): Match {
+  return info.length < 9 ? null : ports(info, port, (info.readUInt8(8) & XT_UDP_INV_DSTPT) !== 0);
+}
+
+function ports(info: Buffer, port: number, isInverted: boolean): Match {
+  if ((port >= info.readUInt16LE(4) && port <= info.readUInt16LE(6)) === isInverted) return false;
   const isAnySourcePort = info.readUInt16LE(0) === 0 && info.readUInt16LE(2) === 0xffff;
-  return isAnySourcePort && info.readUInt8(8) === 0 ? true : null;
+  return isAnySourcePort ? true : null;
 }
 
 /** struct xt_multiport_v1: flags, count, ports, which of them begin a range, inversion. */

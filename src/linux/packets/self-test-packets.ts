@@ -1,8 +1,8 @@
 /**
- * Encodes and decodes the self-tests' TCP segments. Pure; decoding never throws.
+ * Encodes and decodes the self-tests' TCP segments, and encodes their UDP datagram. Pure; decoding never throws.
  */
 
-import { formatIp, parseIp } from '../../base/ip.ts';
+import { formatIp, ipBytes, parseIp } from '../../base/ip.ts';
 import { ipChecksum } from '../../base/ip-checksum.ts';
 
 export const TcpFlag = { fin: 1, syn: 2, rst: 4, ack: 16 } as const;
@@ -34,6 +34,8 @@ export interface Segment {
 const ETHERNET_BYTES = 14;
 const TCP = 6;
 const TCP_BYTES = 20;
+const UDP = 17;
+const UDP_BYTES = 8;
 const IPV4_BYTES = 20;
 const IPV6_BYTES = 40;
 const HOPS = 64;
@@ -62,6 +64,18 @@ export function encodeSegment(segment: Segment, ttl: number = HOPS): Buffer {
   return Buffer.concat([(from.length === 4 ? ipv4 : ipv6)(from, to, ttl, tcp.length), tcp]);
 }
 
+/** An empty datagram with the segment's addresses and ports. */
+export function encodeDatagram(segment: Segment): Buffer {
+  const [from, to] = [ipBytes(segment.from), ipBytes(segment.to)];
+  const udp = Buffer.alloc(UDP_BYTES);
+  udp.writeUInt16BE(segment.fromPort, 0);
+  udp.writeUInt16BE(segment.toPort, 2);
+  udp.writeUInt16BE(UDP_BYTES, 4);
+  // In UDP, a checksum of 0 would mean that there is none.
+  udp.writeUInt16BE(ipChecksum(from, to, Buffer.of(0, UDP, 0, UDP_BYTES), udp) || 0xffff, 6);
+  return Buffer.concat([(from.length === 4 ? ipv4 : ipv6)(from, to, HOPS, UDP_BYTES, UDP), udp]);
+}
+
 /** The segment in an Ethernet frame between these MACs. */
 export function encodeFrame(
   segment: Segment,
@@ -73,25 +87,37 @@ export function encodeFrame(
   return Buffer.concat([header, encodeSegment(segment)]);
 }
 
-function ipv4(from: Uint8Array, to: Uint8Array, ttl: number, tcpBytes: number): Buffer {
+function ipv4(
+  from: Uint8Array,
+  to: Uint8Array,
+  ttl: number,
+  bytes: number,
+  protocol = TCP,
+): Buffer {
   const header = Buffer.alloc(IPV4_BYTES);
   header.writeUInt8(0x45, 0);
-  header.writeUInt16BE(IPV4_BYTES + tcpBytes, 2);
+  header.writeUInt16BE(IPV4_BYTES + bytes, 2);
   // Don't Fragment, so no identification is needed.
   header.writeUInt16BE(0x4000, 6);
   header.writeUInt8(ttl, 8);
-  header.writeUInt8(TCP, 9);
+  header.writeUInt8(protocol, 9);
   header.set(from, 12);
   header.set(to, 16);
   header.writeUInt16BE(ipChecksum(header), 10);
   return header;
 }
 
-function ipv6(from: Uint8Array, to: Uint8Array, ttl: number, tcpBytes: number): Buffer {
+function ipv6(
+  from: Uint8Array,
+  to: Uint8Array,
+  ttl: number,
+  bytes: number,
+  protocol = TCP,
+): Buffer {
   const header = Buffer.alloc(IPV6_BYTES);
   header.writeUInt8(0x60, 0);
-  header.writeUInt16BE(tcpBytes, 4);
-  header.writeUInt8(TCP, 6);
+  header.writeUInt16BE(bytes, 4);
+  header.writeUInt8(protocol, 6);
   header.writeUInt8(ttl, 7);
   header.set(from, 8);
   header.set(to, 24);

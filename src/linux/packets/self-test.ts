@@ -27,7 +27,13 @@ import { NETLINK_NETFILTER, nft, readCounter, removeTable, TABLE } from '../nfta
 import { deleteTable } from '../nftables/removal.ts';
 import { rulesIn, TableCheck } from '../nftables/table-check.ts';
 import { SELF_TEST_DEVICE, SelfTestDevice } from './self-test-device.ts';
-import { decodePacket, encodeSegment, type Segment, TcpFlag } from './self-test-packets.ts';
+import {
+  decodePacket,
+  encodeDatagram,
+  encodeSegment,
+  type Segment,
+  TcpFlag,
+} from './self-test-packets.ts';
 
 export const SELF_TEST_TABLE = `${TABLE}_trial`;
 const LET_IN = 'strangers';
@@ -121,7 +127,7 @@ class TunSelfTest implements SelfTest {
     return this.#inTurn(() => this.#run(backend, way));
   }
 
-  detour(vip: string, backends: readonly AddressPort[]): Promise<string | null> {
+  detour(vip: string, backends: readonly AddressPort[], isUdp = false): Promise<string | null> {
     return this.#inTurn(async () => {
       const addresses = [...new Set(backends.map(({ address }) => address))];
       const way = await detour(this.#ways, vip, addresses, this.#recentAddresses());
@@ -132,16 +138,16 @@ class TunSelfTest implements SelfTest {
         // Yield to the event loop, because each backend costs several netlink requests.
         await nextTurn();
         const to = linkTo(this.#ways, backend.address);
-        const chain = to && (await this.#firewall.chainInBetween(backend, { from, to }));
+        const chain = to && (await this.#firewall.chainInBetween(backend, { from, to }, isUdp));
         if (chain !== null) return `${SILENCE}: see chain ${chain}`;
       }
       return null;
     });
   }
 
-  keepsOut(vip: string, port: number): Promise<string | null> {
+  keepsOut(vip: string, port: number, isUdp = false): Promise<string | null> {
     return this.#inTurn(async () => {
-      const chain = await this.#firewall.chainAgainstSome(vip, port);
+      const chain = await this.#firewall.chainAgainstSome(vip, port, isUdp);
       if (chain !== null) return closed(port, `chain ${chain} filters by source`);
       const family = ipFamily(vip) ?? 4;
       // The synthetic client connects to the test device's address, so firewall rules that name the
@@ -149,13 +155,15 @@ class TunSelfTest implements SelfTest {
       const missed = await this.#bypassed(
         { address: vip, port },
         { address: ADDRESSES[family].device, port },
+        isUdp,
       );
       if (missed !== null) return missed;
       const device = this.#deviceFor(family);
       if (!this.#check.verify()) await this.#writeTable();
       const syn = this.#synTo(family, port, ARBITRARY_CLIENT_PORT);
       const before = this.#letIn();
-      const answer = await this.#probe(device, syn, () => this.#letIn() > before);
+      const packet = isUdp ? encodeDatagram(syn) : encodeSegment(syn);
+      const answer = await this.#probe(device, syn, packet, () => this.#letIn() > before);
       return answer === true ? null : closed(port, 'a test client was blocked');
     });
   }
@@ -169,8 +177,12 @@ class TunSelfTest implements SelfTest {
     return bytes !== null && routeTo(this.#route, bytes, null) !== null;
   }
 
-  async #bypassed(vip: AddressPort, translated: AddressPort): Promise<string | null> {
-    const chain = await this.#firewall.chainBypassed(vip, translated);
+  async #bypassed(
+    vip: AddressPort,
+    translated: AddressPort,
+    isUdp = false,
+  ): Promise<string | null> {
+    const chain = await this.#firewall.chainBypassed(vip, translated, isUdp);
     return chain === null ? null : closed(vip.port, `chain ${chain} has a rule for the VIP`);
   }
 
@@ -285,11 +297,13 @@ class TunSelfTest implements SelfTest {
   /**
    * Sends `syn`, repeatedly if need be, and returns the reply, or null on timeout.
    *
+   * @param packet what is sent for `syn`
    * @param isDone checked while waiting. If it returns true, the wait ends and the result is true.
    */
   async #probe(
     device: SelfTestDevice,
     syn: Segment,
+    packet = encodeSegment(syn),
     isDone: () => boolean = () => false,
   ): Promise<Segment | 'unreachable' | true | null> {
     const { clock } = this.#deps;
@@ -302,7 +316,7 @@ class TunSelfTest implements SelfTest {
       if (elapsed >= PATIENCE_MS) return null;
       if (elapsed >= (due[0] ?? PATIENCE_MS)) {
         due.shift();
-        device.send(encodeSegment(syn));
+        device.send(packet);
       }
       if (isDone()) return true;
       const answer = answerTo(device, syn);
@@ -355,11 +369,12 @@ export function selfTestRules(targets: readonly AddressPort[]): string {
       sending: `    ct original ${ip} daddr ${device} masquerade\n`,
     };
   });
-  const isArbitraryClient = `iifname "${SELF_TEST_DEVICE}" tcp sport >= ${ARBITRARY_CLIENT_PORT}`;
+  const isArbitraryClient = `iifname "${SELF_TEST_DEVICE}" th sport >= ${ARBITRARY_CLIENT_PORT}`;
   return `${removeTable('inet', SELF_TEST_TABLE)}table inet ${SELF_TEST_TABLE} {
   counter ${LET_IN} { packets 0 bytes 0 }
   chain let_in {
     type filter hook input priority ${LET_IN_PRIORITY}; policy accept;
+    meta l4proto != tcp meta l4proto != udp return
     ${isArbitraryClient} counter name ${LET_IN} drop
   }
   chain arriving {

@@ -22,6 +22,8 @@ class World implements SelfTest {
   answering: Promise<void> | null = null;
   detourFault: string | null = null;
   strangerFault: string | null = null;
+  /** The protocols for which the input firewall blocks every port. */
+  closedFor: readonly string[] = [];
   backendLives = true;
   hasListener = true;
   readonly down = new Set<string>();
@@ -58,8 +60,9 @@ class World implements SelfTest {
     return this.detourFault;
   }
 
-  async keepsOut(_: string, port: number): Promise<string | null> {
+  async keepsOut(_: string, port: number, isUdp = false): Promise<string | null> {
     this.asked.push(`${port}`);
+    if (this.closedFor.includes(isUdp ? 'udp' : 'tcp')) return DROPPED;
     return this.strangerFault;
   }
 
@@ -189,6 +192,23 @@ suite('SelfTests', () => {
       assert.equal(world.selfTests.problem('api'), 'not for everybody');
     }
   });
+
+  for (const kind of ['nftables', 'ipvs'] as const) {
+    test(`judge the firewall by each frontend's own protocol, with ${kind}`, async () => {
+      for (const closedFor of [['tcp'], ['tcp', 'udp']]) {
+        const world = Object.assign(new World(), { closedFor });
+        if (kind === 'ipvs') world.blockedPort = 53;
+        world.selfTests.consider([
+          { ...API, name: 'tcp', path: { kind, port: 53 } },
+          { ...API, name: 'udp', path: { kind, port: 53, isUdp: true } },
+        ]);
+        await world.clock.advance(1);
+
+        const blamed = ['tcp', 'udp'].filter((name) => world.selfTests.problem(name) !== null);
+        assert.deepEqual(blamed, closedFor);
+      }
+    });
+  }
 
   test('skip the firewall check for IPVS, which runs after the firewall', async () => {
     const world = new World();
