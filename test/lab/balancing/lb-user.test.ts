@@ -201,20 +201,17 @@ suite('connections through workers', () => {
   }
 });
 
-suite('datagrams through the VIP', () => {
+suite('datagrams from the holder itself', () => {
   for (const family of [0, 1] as const) {
-    for (const place of ['outside', 'the holder'] as const) {
-      test(`get replies from it (IPv${family === 0 ? 4 : 6}, from ${place})`, async () => {
-        const station = place === 'outside' ? outside : inside;
-        const lines = (await station.request('datagrams', {
-          target: target(lab.vips[family] ?? ''),
-          flows: 4,
-        })) as string[];
+    test(`get replies from the VIP (IPv${family === 0 ? 4 : 6})`, async () => {
+      const lines = (await inside.request('datagrams', {
+        target: target(lab.vips[family] ?? ''),
+        flows: 4,
+      })) as string[];
 
-        assert.deepEqual(names(lines), ['n2', 'n3']);
-        for (const line of lines) assert.match(line, /^(n[23]) one \| \1 two$/);
-      });
-    }
+      assert.deepEqual(names(lines), ['n2', 'n3']);
+      for (const line of lines) assert.match(line, /^(n[23]) one \| \1 two$/);
+    });
   }
 });
 

@@ -83,17 +83,6 @@ test('hosts without IPv6 balance in the kernel', async () => {
   await assertReached(holder, places, [vip]);
 });
 
-test('balancing continues after another program disables forwarding', async () => {
-  const holder = await cluster.leader();
-  assert.ok(holder !== null);
-  await on(holder, 'sysctl -qw net.ipv4.ip_forward=0');
-  await waitForPath(holder, 'proxy', /net\.ipv4\.ip_forward is 0/);
-  const places = [...lab.hosts, lab.client, router.client];
-  await until(async () => (await unanswered(places, [vip])).length === 0, { what: 'the proxy' });
-  await on(holder, 'sysctl -qw net.ipv4.ip_forward=1');
-  await waitForPath(holder, 'nftables', /auto: self-test answered/);
-});
-
 /** As Docker does when it starts. */
 const docker = `*filter
 :FORWARD DROP [0:0]

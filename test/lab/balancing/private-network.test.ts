@@ -12,7 +12,6 @@ import { until } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import { waitForPaths } from '../harness/data-paths.ts';
 import { moveTo } from '../harness/hand-over.ts';
-import { Held } from '../harness/held.ts';
 import type { Host } from '../harness/host.ts';
 import { addPod, type Pod, routeToPod } from '../harness/pods.ts';
 import { shell } from '../harness/proxied-cluster.ts';
@@ -108,22 +107,6 @@ scenario('the proxy serves in place of NAT, and the host is left as it was', asy
   }
 });
 
-scenario('relayed connections survive a move and a restart of the holder', async (scene) => {
-  const { lab } = scene;
-  const holder = await untilBalancing(scene, 'proxy');
-  const target = { address: lab.vip, port: apiServerPort, count: COUNT };
-  const held = await Promise.all([lab.client, lab.host('n3')].map((it) => Held.open(it, target)));
-  await moveTo(lab.host('n2'));
-  await moveTo(holder);
-  await holder.stopAgent();
-  await holder.startAgent();
-  await scene.cluster.settled();
-  for (const each of held) {
-    assert.deepEqual(await each.speak(), { answered: COUNT, ended: {}, silent: 0 });
-    await each.stop();
-  }
-});
-
 scenario('a client on another interface gets no backend that it cannot reach', async (scene) => {
   const { vip } = scene.lab;
   const host = await untilBalancing(scene, 'proxy');
@@ -143,11 +126,9 @@ scenario('a client on another interface gets no backend that it cannot reach', a
   await host.setForwarding(0);
 });
 
-scenario('the agent follows when forwarding is turned on and off', async (scene) => {
+scenario('the agent follows the forwarding sysctl of a single interface', async (scene) => {
   const { lab } = scene;
   const host = await untilBalancing(scene, 'proxy');
-  const target = { address: lab.vip, port: natPort, count: COUNT };
-  const proxied = await Held.open(lab.client, target);
   await host.setForwarding(1);
   await untilBalancing(scene, 'nftables');
   for (const address of privateAddresses) await shell(lab.client, `ping -c 1 -w 30 ${address}`);
@@ -158,15 +139,7 @@ scenario('the agent follows when forwarding is turned on and off', async (scene)
   assert.match(await doctorWarnings(host), /^net\.ipv4\.conf\.eth0\.forwarding is 0/);
   await shell(host, 'sysctl -qw net.ipv4.conf.eth0.forwarding=1');
   await untilBalancing(scene, 'nftables');
-
-  const translated = await Held.open(lab.client, target);
   await host.setForwarding(0);
-  await untilBalancing(scene, 'proxy');
-  // Only the connections to the holder's own backend can continue. The others must not hang.
-  const { answered, silent } = await translated.speak();
-  assert.deepEqual({ answered, silent }, { answered: COUNT / 3, silent: 0 });
-  assert.equal((await proxied.speak()).answered, COUNT);
-  await Promise.all([translated.stop(), proxied.stop()]);
 });
 
 scenario("with the guide's rule, NAT works and the host is no router", async (scene) => {

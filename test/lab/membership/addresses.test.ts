@@ -103,18 +103,6 @@ test('a named backend is reported until it resolves, and follows its record', as
   }
 });
 
-test('each address of a name gets clients, and one that is down gets none', async () => {
-  const [n4, n5] = [lab.host('n4').address, lab.host('n5').address];
-  dns.set('api.lab.test', n4, n5);
-  await servedBy([...names, 'n4', 'n5']);
-  await servers[3]?.setMode('refuse');
-  await servedBy([...names, 'n5']);
-  await untilWarning(n1, /backend api\.lab\.test:6443 of \S+ is down/);
-  dns.set('api.lab.test', n5);
-  await untilHealthy(cluster.hosts);
-  await servers[3]?.setMode('ok');
-});
-
 test('a worker learns each address of a name, and outlives the first', async () => {
   const [n4, n5] = [lab.host('n4').address, lab.host('n5').address];
   const { token } = (await n1.json(['token', 'create', '--local'])) as { token: string };
