@@ -1,6 +1,5 @@
 /** Derives the self-tests and forwarding plans of the kernel data paths from the frontends. */
-import type { Clock, Timer } from '../../base/clock.ts';
-import { SILENCE_GRACE_MS } from '../../base/silence.ts';
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { mapping, type Work } from '../../base/slices.ts';
 import { asksToRelay, isKernel, isUserspace, mayRelay } from '../data-path.ts';
 import { hasVanished } from '../health/health.ts';
@@ -13,6 +12,8 @@ import { planOf, planOfAll } from './plans.ts';
 import type { Refusals } from './refusals.ts';
 import { awaitedIn, type RelayPlanner } from './relay-planner.ts';
 import type { Target } from './self-tests.ts';
+
+const FORWARDING_RETURN_MS: Millis = 2_500;
 
 export interface KernelDirectorDeps {
   readonly clock: Clock;
@@ -184,8 +185,8 @@ export class KernelDirector {
    * When IP forwarding is turned off, the connections that NAT has sent to other hosts hang, and
    * their conntrack entries keep them from the proxy. They are ended once the NAT rules are gone,
    * because until then the rules would create new entries. Forwarding may be back in a moment, as
-   * during `sysctl --system`, so TCP connections first wait as they would for a silent host. UDP
-   * flows do not wait, because the proxy can continue them.
+   * during `sysctl --system`, so TCP connections first wait for that. UDP flows do not wait,
+   * because the proxy can continue them.
    */
   #resetStranded(frontend: DesiredFrontend): void {
     const { clock, state, kernel } = this.#deps;
@@ -203,7 +204,7 @@ export class KernelDirector {
     };
     this.#strandedResets.get(name)?.cancel();
     if (protocol === 'udp') reset();
-    else this.#strandedResets.set(name, clock.after(SILENCE_GRACE_MS, reset));
+    else this.#strandedResets.set(name, clock.after(FORWARDING_RETURN_MS, reset));
   }
 
   #severVanished(kind: Forwarder['kind'], plan: ForwardPlan): void {

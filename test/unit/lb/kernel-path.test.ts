@@ -6,7 +6,6 @@ import assert from 'node:assert/strict';
 import { suite, test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
-import { SILENCE_GRACE_MS } from '../../../src/base/silence.ts';
 import { LbController } from '../../../src/lb/controller.ts';
 import { RECONNECT_MS } from '../../../src/lb/kernel/refusals.ts';
 import { POLL_MS } from '../../../src/lb/kernel/retry-counts.ts';
@@ -259,13 +258,14 @@ suite('without IP forwarding', () => {
 
     assert.equal(world.controller.view()[0]?.missingSysctl, 'net.ipv4.ip_forward');
     assert.deepEqual([world.redirects.length, world.chosen], [1, null]);
-    await world.clock.advance(SILENCE_GRACE_MS - 10);
+    await world.clock.advance(2_490);
     await world.report(ASKED);
     assert.deepEqual(resetsIn(world), []);
     await world.clock.advance(10);
     await world.report(ASKED);
-    await world.clock.advance(2 * SILENCE_GRACE_MS);
     assert.deepEqual(resetsIn(world), ['reset 10.0.0.12', 'reset 10.0.0.13']);
+    await world.clock.advance(10_000);
+    assert.equal(resetsIn(world).length, 2);
   });
 
   for (const frontend of [ASKED, AUTO]) {
@@ -274,7 +274,7 @@ suite('without IP forwarding', () => {
       await world.setForwarding(false, frontend);
       await world.clock.advance(1_000);
       await world.setForwarding(true, frontend);
-      await world.clock.advance(2 * SILENCE_GRACE_MS);
+      await world.clock.advance(10_000);
 
       assert.deepEqual([world.chosen, resetsIn(world)], ['n1 n2 n3', []]);
     });
