@@ -70,9 +70,10 @@ export class Silence {
    */
   presume(now: Millis, forMs: Millis): void {
     const since = now - Math.min(forMs, SUSPECT_MS - LATE_REPLY_MS);
-    this.#headStartMs = Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS) - (now - since);
     this.#firstAt = Math.min(this.#firstAt ?? since, since);
     this.#graceFrom = Math.min(this.#graceFrom ?? since, since);
+    const presumedFrom = now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS);
+    this.#headStartMs = Math.max(0, this.#graceFrom - presumedFrom);
     this.#wasCutOff = false;
     this.miss(since, false);
   }

@@ -250,8 +250,11 @@ export class LinkMembers {
       beaconAt > NEVER && lacksReadyNode(member.id) && this.isHung(member.id, AGENT_ABSENCE_MS);
     const peers = this.#peersOf(members);
     // A search ends at a live member without an agent, which resets unknown connections at once. So
-    // while there is such a member, a silent member is skipped only when it is gone.
-    const maySkipEarly = peers.every((it) => it.beaconAt > activeSince || it.isSilent(0));
+    // while there is such a member, a silent member is skipped only when it is gone. On a link that
+    // carries no beacons, their absence says nothing about the agents.
+    const mayEndSearch = (it: Peer): boolean =>
+      it.beaconAt <= activeSince && !it.isSilent(0) && !it.hasFailed && !isHung(it);
+    const maySkipEarly = this.#firstBeaconAt === NEVER || !peers.some(mayEndSearch);
     const isSkipped = ({ silence, hasFailed }: Peer): boolean =>
       silence.isGone(SKIP_MS) ? maySkipEarly : hasFailed;
     const stateOf = (peer: Peer, mac: string): SpreadPeer['state'] =>

@@ -1,8 +1,9 @@
 /** For how long the connections of a Service wait for a silent host, on a virtual clock. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { SILENCE_GRACE_MS, Silence } from '../../../src/base/silence.ts';
 import { revocationStamp } from '../../../src/cluster/state/former-owners.ts';
-import { type ClusterOptions, Segment } from './segment.ts';
+import { type ClusterOptions, Segment, type SegmentHost } from './segment.ts';
 
 const vip = '10.0.1.1';
 /** As in {@link Segment}. */
@@ -13,9 +14,9 @@ const RETRANSMISSIONS_MS = [3_000, 6_200] as const;
 /** `RESET_AFTER_NS` in spread.h. */
 const SPREAD_RESET_AFTER_MS = 3_100;
 
-async function begin(options: Partial<ClusterOptions> = {}, passesPings = true) {
+async function begin(options: Partial<ClusterOptions> = {}, passesPings = true, size = 4) {
   const segment = Object.assign(new Segment(), { passesPings });
-  const cluster = segment.addCluster(4, { vips: [vip], ...options });
+  const cluster = segment.addCluster(size, { vips: [vip], ...options });
   const [first, second] = cluster.hosts;
   assert.ok(first && second);
   await segment.run(5_000);
@@ -34,6 +35,10 @@ async function begin(options: Partial<ClusterOptions> = {}, passesPings = true) 
       return GRANT_MS + (await segment.until(() => segment.holders(vip).includes(second)));
     },
   };
+}
+
+function isSkipped(holder: SegmentHost, { mac }: SegmentHost): boolean {
+  return holder.responder.spreads.peers.some((it) => it.mac === mac && it.state === 'gone');
 }
 
 for (const passesPings of [true, false]) {
@@ -120,6 +125,17 @@ test('a drained host outlasts a pause, and is skipped in time if it dies', async
     first.isPlugged = false;
     const goneMs = await segment.until(resets);
     assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+  }
+});
+
+test('a short pause of a holder with a strict firewall is not taken for a reboot', async () => {
+  // Without pings, the members of a larger cluster learn of a return only seconds later.
+  for (const pauseMs of [2_400, 3_000]) {
+    const { segment, first, resets, failOver } = await begin({}, false, 8);
+    first.dropsProbes = true;
+    await segment.run(pauseMs - (await failOver()));
+    first.isPlugged = true;
+    assert.equal(await segment.until(resets, 8_000), Infinity, `${pauseMs} ms`);
   }
 });
 
@@ -222,6 +238,35 @@ test('while a member has no agent, a silent spread node is skipped only when it 
   assert.ok(skipMs > PAUSE_MS && skipMs <= RETRANSMISSIONS_MS[1] + 100, `${skipMs} ms`);
 });
 
+for (const other of ['is booting', 'hangs'] as const) {
+  test(`a dead spread node is skipped in time while another ${other}`, async () => {
+    const { segment, cluster, first, second } = await begin({
+      isSpread: true,
+      notReadyIds: ['n3'],
+    });
+    const last = cluster.hosts.at(-1);
+    assert.ok(last);
+    cluster.kill(Object.assign(last, { isHung: other === 'hangs', isPlugged: other === 'hangs' }));
+    await segment.run(12_000);
+    last.isPlugged = true;
+    await segment.run(3_000);
+    second.isPlugged = false;
+    const skipMs = await segment.until(() => isSkipped(first, second));
+    assert.ok(skipMs <= RETRANSMISSIONS_MS[0], `${skipMs} ms`);
+    assert.ok(isSkipped(first, last));
+  });
+}
+
+test('a dead spread node is skipped in time on a link that drops all beacons', async () => {
+  const segment = Object.assign(new Segment(), { passesBeacons: false });
+  const [first, second] = segment.addCluster(4, { vips: [vip], isSpread: true }).hosts;
+  assert.ok(first && second);
+  await segment.run(5_000);
+  second.isPlugged = false;
+  const skipMs = await segment.until(() => isSkipped(first, second));
+  assert.ok(skipMs <= RETRANSMISSIONS_MS[0], `${skipMs} ms`);
+});
+
 test('a stopping agent forwards for 2.5 s after its VIP has moved', async () => {
   const { segment, cluster, first } = await begin({ isSpread: true });
   const movedAt = segment.clock.now();
@@ -252,6 +297,18 @@ test("an adopter and a silent sole voter keep each other's connections", async (
   assert.ok((await segment.until(() => segment.holders(vip).length === 1)) <= 1_500);
   assert.deepEqual(segment.holders(vip), [first]);
   assert.equal(first.responder.handovers.next.get(vip), adopter.mac);
+});
+
+test('an adopter that has probed the owner all along does not count that silence twice', () => {
+  for (const presumedMs of [1_000, 2_150, 3_950]) {
+    const silence = new Silence();
+    silence.miss(0, false);
+    silence.presume(presumedMs, presumedMs);
+    silence.miss(PAUSE_MS, false);
+    assert.ok(!silence.isGone(), `${presumedMs} ms`);
+    silence.miss(SILENCE_GRACE_MS, false);
+    assert.ok(silence.isGone());
+  }
 });
 
 test('a slow conntrack leaves two holders for at most 1.5 s', async () => {
