@@ -23,10 +23,9 @@ export interface EditedFile {
  * @throws OperatingError `config-invalid` if the agent would refuse the result
  */
 export function editAgentFile(text: string, path: string, patches: readonly Fields[]): EditedFile {
-  const allowed: readonly string[] = settingFields;
-  const refused = patches.flatMap(Object.keys).find((key) => !allowed.includes(key));
+  const [refused] = new Set(patches.flatMap(Object.keys)).difference(new Set(settingFields));
   if (refused !== undefined)
-    throw new UsageError(`agent.${refused} cannot be set, only ${allowed.join(', ')}`);
+    throw new UsageError(`agent.${refused} cannot be set, only ${settingFields.join(', ')}`);
   const before = agentConfigIn(parseYaml(text), path);
   const edited = patchYaml(text, patches);
   const after = parseEdited(edited, path);

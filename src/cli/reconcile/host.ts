@@ -94,10 +94,8 @@ function flagsFor(
 ): HostFlags {
   const joined = optionsOf<HostFlags>(context, registerJoin, joinArgs);
   if (origin.command !== 'init') return joined;
-  return {
-    httpListen: joined.httpListen,
-    ...optionsOf<HostFlags>(context, registerInit, initArgs),
-  };
+  const own = optionsOf<HostFlags>(context, registerInit, initArgs);
+  return { httpListen: joined.httpListen, ...own };
 }
 
 /** The cluster knows a member by these settings, so an edit of the file cannot change them. */

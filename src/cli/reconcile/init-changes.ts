@@ -78,10 +78,8 @@ export function lacking({ now }: Init, spec: Spec): string[] {
 export function withInitChanges(live: Spec, init: Init, obtained: readonly NewVip[]): Spec {
   const { before, now, served } = init;
   // A new DNS name or client ID may stand for a VIP that the cluster has already.
-  const vips = live.vips.map((vip) => ({
-    ...vip,
-    ...obtained.find(({ address }) => address === vip.address),
-  }));
+  const obtainedAt = new Map(obtained.map((vip) => [vip.address, vip]));
+  const vips = live.vips.map((vip) => ({ ...vip, ...obtainedAt.get(vip.address) }));
   let spec: Spec = { ...live, vips };
   const added = obtained.filter(({ address }) => vips.every((vip) => vip.address !== address));
   const kept = vipsNamedBy(now, spec).map(({ address }) => address);
@@ -102,16 +100,11 @@ export function withInitChanges(live: Spec, init: Init, obtained: readonly NewVi
 
 /** A VIP that replaces another takes over its settings and its frontends. */
 function withSuccessor(spec: Spec, old: VipSpec, successor: NewVip): Spec {
-  const { dhcp: _dhcp, dnsName: _dnsName, ...settings } = old;
-  return {
-    ...spec,
-    vips: spec.vips.map((vip) =>
-      vip.address === old.address ? { ...settings, ...successor } : vip,
-    ),
-    frontends: spec.frontends.map((frontend) =>
-      frontend.vip === old.address ? { ...frontend, vip: successor.address } : frontend,
-    ),
-  };
+  const { address, dhcp: _dhcp, dnsName: _dnsName, ...settings } = old;
+  const vip = successor.address;
+  const vips = spec.vips.map((it) => (it.address === address ? { ...settings, ...successor } : it));
+  const frontends = spec.frontends.map((it) => (it.vip === address ? { ...it, vip } : it));
+  return { ...spec, vips, frontends };
 }
 
 /** Adds the frontends whose ports are free. A name that is taken gets a number. */
@@ -165,9 +158,8 @@ function withRouting(spec: Spec, before: InitRequest, now: InitRequest): Spec {
   const { announcement: formerAnnouncement = {}, peers: former = [] } = before.routing ?? {};
   const named = vipsNamedBy(now, spec);
   const vips = spec.vips.map((vip) => {
-    const next = named.includes(vip)
-      ? withChangedFields(vip, formerAnnouncement, announcement)
-      : vip;
+    if (!named.includes(vip)) return vip;
+    const next = withChangedFields(vip, formerAnnouncement, announcement);
     // The attributes of one method are invalid with another.
     return next.announce === vip.announce ? next : { ...withoutAnnouncement(vip), ...announcement };
   });

@@ -5,18 +5,22 @@
  * No one watches a run of a configuration tool. So every change counts as a risk to clients, unless
  * it is listed here as harmless. A new entry of a list has no clients yet, and is harmless too.
  */
+import { ipFamily, isLoopback } from '../../base/ip.ts';
 import { sameData } from '../../base/same-data.ts';
 import { allowsAllOf, itemName, needsConfirmation } from '../../cluster/spec/diff.ts';
 import { sessionRestartWarnings } from '../../cluster/spec/graceful-restart.ts';
 import { type BgpPeerSpec, isSameSession, peerScope } from '../../cluster/spec/routing.ts';
-import type { FrontendSpec, PoolSpec, Spec } from '../../cluster/spec/spec.ts';
+import type { FrontendSpec, PoolSpec, Spec, VipSpec } from '../../cluster/spec/spec.ts';
 import type { AgentConfig } from '../../config/agent-config.ts';
 import type { HookConfig } from '../../config/hooks-config.ts';
 
 export function interruptions(old: Spec, next: Spec): string[] {
   const peers = entryRisks(old.bgp?.peers, next.bgp?.peers, peerRisks, isSameSession);
+  // The `services` of a new VIP do have clients, and give up their addresses from the pools.
+  const added = next.vips.filter(({ address }) => old.vips.every((it) => it.address !== address));
+  const formerVips = [...old.vips, ...added.map(({ services: _services, ...vip }) => vip)];
   const paths = risks(old, next, ['memberRepair'], {
-    vips: entryRisks(old.vips, next.vips, (from, to) =>
+    vips: entryRisks<VipSpec>(formerVips, next.vips, (from, to) =>
       risks(from, to, ['dnsName'], { onConflict: to.onConflict === 'defend' }),
     ),
     pools: entryRisks(old.pools, next.pools, poolRisks),
@@ -59,13 +63,18 @@ function frontendRisks(old: FrontendSpec, next: FrontendSpec): string[] {
 }
 
 function backendRisks(old: FrontendSpec['backends'], frontend: FrontendSpec): string[] {
-  const { backends: next, healthCheck, dataPath } = frontend;
+  const { backends: next, healthCheck, dataPath, vip } = frontend;
   if (old.members === null && old.static.length === 0) return [];
   // Without a health check, a wrong new backend would get its share of the clients.
   const isChecked = healthCheck.type !== 'none';
   // The first backend that is no member takes `relay` away from the frontend.
   const mayRelay = old.static.length === 0 && ['auto', 'relay'].includes(dataPath);
-  const mayGrow = next.static.length <= old.static.length || (isChecked && !mayRelay);
+  // A kernel data path serves no client at all if one backend is out of its reach.
+  const isOutOfReach = (host: string): boolean =>
+    isLoopback(host) || ![null, ipFamily(vip)].includes(ipFamily(host));
+  const mayStop =
+    ['nftables', 'ipvs'].includes(dataPath) && next.static.some((it) => isOutOfReach(it.address));
+  const mayGrow = next.static.length <= old.static.length || (isChecked && !mayRelay && !mayStop);
   const active = new Set(next.static.filter((it) => !it.draining).map(itemName));
   const keepsOne = old.static.some((it) => !it.draining && active.has(itemName(it)));
   const changed = entryRisks(old.static, next.static, (from, to) =>

@@ -57,11 +57,7 @@ export function withPartialSpec({ live, previous, wanted }: Versions<Fields>, ke
   return mergedFields({ live, previous: named, wanted }, '', kept);
 }
 
-interface Versions<T> {
-  readonly live: T;
-  readonly previous: T;
-  readonly wanted: T;
-}
+type Versions<T> = Readonly<Record<'live' | 'previous' | 'wanted', T>>;
 
 const fieldsOf = (value: unknown): Fields => (isRecord(value) ? value : {});
 const entriesOf = (value: unknown): readonly Fields[] =>
@@ -101,6 +97,13 @@ function mergedFields(versions: Versions<Fields>, path: string, kept: Kept): Fie
   for (const name of Object.keys({ ...previous, ...wanted })) {
     const values = { live: live[name], previous: previous[name], wanted: wanted[name] };
     result[name] = merged(values, `${path}.${name}`, kept) ?? defaults[name];
+  }
+  // A check's default type is `https` for TCP, but `none` for UDP, which forbids more fields.
+  const [check, named] = [result.healthCheck, fieldsOf(wanted.healthCheck)];
+  if (result.protocol === 'udp' && isRecord(check) && !named.type) {
+    const wasDefault = live.protocol === 'tcp' && check.type === 'https' && !check.port;
+    const unchecked = { live: check, previous: {}, wanted: { ...named, type: 'none' } };
+    if (!check.type || wasDefault) result.healthCheck = merged(unchecked, '', kept);
   }
   return Object.fromEntries(Object.entries(result).filter(([, value]) => value !== undefined));
 }

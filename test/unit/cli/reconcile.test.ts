@@ -325,3 +325,55 @@ test('all mistakes are listed, with the names of their entries and with hints', 
   const misspelled = await cluster.try(`--vip ${vip}`, { pools: [{ name: 'mian', upnp: true }] });
   assert.match(misspelled.err, /^spec.pools\[mian\]: the cluster has no such entry.*: main$/m);
 });
+
+test('a UDP frontend whose health check has no type any more is not checked', async () => {
+  const dns = { name: 'dns', vip, port: 53, protocol: 'udp' };
+  const checked = { ...dns, healthCheck: { type: 'http', port: 8080 } };
+  const tuned = { ...dns, healthCheck: { fall: 5 } };
+  for (const [before, after] of [
+    [checked, dns],
+    [checked, tuned],
+    [checked, { ...dns, healthCheck: { type: null } }],
+    [{ ...tuned, protocol: 'tcp' }, tuned],
+  ]) {
+    const cluster = new Cluster();
+    await cluster.reconcile(`--vip ${vip}`, { frontends: [before] });
+    await cluster.interrupt(/dns\].healthCheck.type/, `--vip ${vip}`, { frontends: [after] });
+    assert.equal(cluster.spec.frontends[1]?.healthCheck.type, 'none');
+  }
+});
+
+test('a UDP frontend keeps a type of health check that was not deleted', async () => {
+  for (const healthCheck of [{ type: 'tcp' }, { type: 'https', port: 8443 }]) {
+    const cluster = new Cluster();
+    const dns = { name: 'dns', vip, port: 53 };
+    await cluster.reconcile(`--vip ${vip}`, { frontends: [{ ...dns, healthCheck }] });
+    cluster.records = [];
+    const frontends = [{ ...dns, protocol: 'udp', healthCheck: { fall: 2 } }];
+    const changes = await cluster.reconcile(`--vip ${vip}`, { frontends }, '--yes');
+    assert.equal(changes, '~ frontends[dns].protocol: tcp → udp');
+  }
+});
+
+test('a further backend that the configured data path cannot reach needs --yes', async () => {
+  const args = `--vip ${vip}`;
+  const withBackends = (dataPath: string, ...addresses: string[]): object => {
+    const backends = { static: addresses.map((address) => ({ address, port: 80 })) };
+    return { frontends: [{ name: 'web', vip, port: 80, dataPath, backends }] };
+  };
+  for (const dataPath of ['nftables', 'ipvs', 'proxy']) {
+    for (const address of ['fd00::32', '127.0.0.1']) {
+      const cluster = new Cluster();
+      await cluster.reconcile(args, withBackends(dataPath, '10.0.0.31'));
+      await cluster.reconcile(args, withBackends(dataPath, '10.0.0.31', '10.0.0.32'));
+      const more = withBackends(dataPath, '10.0.0.31', '10.0.0.32', address);
+      if (dataPath === 'proxy') await cluster.reconcile(args, more);
+      else await cluster.interrupt(/web\].backends.static/, args, more);
+    }
+  }
+});
+
+test('a new VIP that takes Services from their pool addresses needs --yes', async () => {
+  const vips = [{ address: otherVip, services: ['shop/web'] }];
+  await new Cluster().interrupt(/vips\[10.0.0.101\].services/, `--vip ${vip}`, { vips });
+});
