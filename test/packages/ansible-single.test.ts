@@ -66,10 +66,9 @@ test('a fresh host without package lists and nftables is served once dpkg is fre
   const playing = ansible.run(play()).finally(() => {
     hasEnded = true;
   });
-  await until(() => hasEnded || /RETRYING.*Install the package/.test(ansible.log()), {
-    what: 'a wait for the lock',
-    saw: () => ansible.log(),
-  });
+  const attempts = async (): Promise<number> =>
+    Number(await host.sh("journalctl -o cat | grep -c 'Invoked with.* deb=/'"));
+  await until(async () => hasEnded || (await attempts()) > 1, { everyMs: 500, what: 'a retry' });
   await host.sh('systemctl stop upgrades');
   const { code, output } = await playing;
   assert.equal(code, 0, output);

@@ -1,6 +1,6 @@
 /** Runs the playbooks of packaging/ansible on the lab's client host, over SSH. */
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { root } from '../../packaging/bundle.ts';
 import type { Booted } from '../lab/harness/booted.ts';
@@ -81,12 +81,6 @@ export class Ansible {
     assert.doesNotMatch(output, /--token \w|"token": "\w/, 'a secret was printed');
     const recap = [...stdout.matchAll(/^n\d .* changed=(\d+) /gm)];
     return { code, output, changes: recap.map(([, made]) => Number(made)) };
-  }
-
-  /** What all runs have logged so far. */
-  log(): string {
-    const path = this.#lab.logFile('ansible');
-    return existsSync(path) ? readFileSync(path, 'utf8') : '';
   }
 
   async must(play: Play): Promise<Played> {

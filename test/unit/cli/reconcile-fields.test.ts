@@ -322,13 +322,14 @@ test('every field of the spec is classified', () => {
   assert.deepEqual(unclassified, [], 'add a row, and see src/cli/reconcile/interruptions.ts');
 });
 
-test('exactly the changes that are not harmless need --yes', async () => {
+test('each field changes alone, and needs --yes unless it is harmless', async () => {
   const misjudged: string[] = [];
   for (const change of [...harmless, ...interrupting]) {
     const cluster = baseCluster();
     const former = cluster.spec;
     const { code, out, err } = await cluster.try(args, partialSpec(change));
     assert.match(out, /"changed": ?true/, `${change[0]}: ${err}`);
+    assert.deepEqual(otherChanges(change[0], JSON.parse(out).changes), [], change[0]);
     const isRefused = code !== 0 && err.includes('--yes') && cluster.spec === former;
     if (isRefused !== interrupting.includes(change)) misjudged.push(JSON.stringify(change));
   }
@@ -366,9 +367,7 @@ test('setting a field changes no other, whatever was set before', async () => {
       if (code === 0) applied++;
     }
   };
-  for (const change of changes) await setInTurn([change]);
-  assert.equal(applied, changes.length);
   const sequences = fc.shuffledSubarray(changes, { minLength: 2, maxLength: 12 });
-  await fc.assert(fc.asyncProperty(sequences, setInTurn), { seed: 1, numRuns: 25 });
-  assert.ok(applied > changes.length + 50);
+  await fc.assert(fc.asyncProperty(sequences, setInTurn), { seed: 1, numRuns: 20 });
+  assert.ok(applied > 50);
 });
