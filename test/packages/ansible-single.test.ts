@@ -96,3 +96,10 @@ test('without a record of its last run, the role does not bring a removed VIP ba
   const addresses = (await statusOn(host)).vips.map(({ address }) => address);
   assert.deepEqual(addresses, [lab.vip, addedVip]);
 });
+
+test('the role shows every mistake in its variables', async () => {
+  const frontends = [{ name: 'kube-api-server', prefer: 'local' }];
+  const { code, output } = await ansible.run(play({ holdfast_spec: { frontends } }));
+  assert.notEqual(code, 0);
+  assert.match(output, /\[kube-api-server\].port: is missing.*name one of: kube-apiserver/s);
+});
