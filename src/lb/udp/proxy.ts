@@ -22,9 +22,14 @@ import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 
 /** Matches the default of nf_conntrack_udp_timeout. */
 export const FLOW_IDLE_MS: Millis = 30_000;
-/** At the flow limit, a flow that has been idle this long may be evicted. */
+/**
+ * Each flow takes one of the host's 28,000 or so ephemeral ports, which all frontends and other
+ * programs share. So from this part of the flow limit on, the table grows only if no flow can go.
+ */
+const CROWDED_RATIO = 0.4;
+/** In a crowded table, a flow that has been idle this long may be evicted. */
 const EVICTABLE_MS: Millis = 5_000;
-/** The same for a finished flow. The wait lets the rest of a reply of several datagrams arrive. */
+/** The same for a finished flow in a full table. The wait lets the rest of a reply arrive. */
 const FINISHED_EVICTABLE_MS: Millis = 250;
 const SWEEP_MS: Millis = 5_000;
 /** Absorbs bursts while this process is busy. */
@@ -180,21 +185,23 @@ export class UdpProxy implements FrontendProxy {
   }
 
   /**
-   * Returns whether one more flow may begin. At the flow limit, it makes room by ending a flow that
-   * has been idle for long enough. That is a finished one if those take up most of the table, and
-   * otherwise the longest-idle flow, because a flow that looks finished may have only just begun.
+   * Returns whether one more flow may begin. In a crowded table, it makes room by ending a flow
+   * that has been idle for long enough. That is a finished one if most flows are, and otherwise the
+   * longest-idle flow, because a flow that looks finished may have only just begun.
    */
   #freeCapacity(): boolean {
     const { clock, maxFlows } = this.#options;
-    if (this.#flows.size < maxFlows) return true;
+    const { size } = this.#flows;
+    if (size < maxFlows * CROWDED_RATIO) return true;
+    const isFull = size >= maxFlows;
     const firstIfIdle = ([flow]: Iterable<Flow>, forMs: Millis): Flow | undefined =>
       flow !== undefined && clock.now() >= flow.movedAt + forMs ? flow : undefined;
-    const finished = firstIfIdle(this.#finished, FINISHED_EVICTABLE_MS);
+    const finished = firstIfIdle(this.#finished, isFull ? FINISHED_EVICTABLE_MS : EVICTABLE_MS);
     const idlest = firstIfIdle(this.#flows.values(), EVICTABLE_MS);
-    const evicted =
-      this.#finished.size > maxFlows / 2 ? (finished ?? idlest) : (idlest ?? finished);
+    let evicted = this.#finished.size > size / 2 ? finished : idlest;
+    if (isFull) evicted ??= finished ?? idlest;
     if (evicted !== undefined) this.#end(evicted);
-    return evicted !== undefined;
+    return evicted !== undefined || !isFull;
   }
 
   #moved(flow: Flow): void {

@@ -269,6 +269,24 @@ suite('a proxy for datagrams', () => {
     });
   });
 
+  for (const [kind, texts] of [
+    ['queries', ['x']],
+    ['exchanges', ['x', 'y']],
+  ] as const) {
+    test(`does not fill its table, and so the host's ports, with old ${kind}`, async () => {
+      await withProxy({ maxFlows: 25 }, async (world) => {
+        for (let second = 0; second < 25; second++) {
+          const client = world.client();
+          for (const text of texts) await client.ask(text);
+          await world.clock.advance(1_000);
+        }
+
+        const { clients } = await world.counted((it) => it.counters.accepted === 25);
+        assert.equal(clients, 10);
+      });
+    });
+  }
+
   test('keeps a flow that awaits its reply, and evicts a finished query instead', async () => {
     await withProxy({ maxFlows: 2, servers: 1 }, async (world) => {
       const waiting = world.client();
