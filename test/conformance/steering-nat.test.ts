@@ -8,7 +8,7 @@ import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { afterEach, type TestContext, test } from 'node:test';
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
-import type { Redirect, Steering } from '../../src/lb/ports.ts';
+import type { ForwardPlan, Redirect, Steering } from '../../src/lb/ports.ts';
 import { setSocketOption, socket } from '../../src/linux/libc.ts';
 import { u32 } from '../../src/linux/netlink/message.ts';
 import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
@@ -168,6 +168,19 @@ test("a local server can bind the frontend's port later, and gets its own client
   await hears(await clientOf(t, '10.78.0.1'), 'local 1');
 });
 
+test("a client on the holder may send from the frontend's port, as ntpd does", async (t) => {
+  const [vip] = VIPS;
+  await serveUdp(t, 'proxy', vip, PROXY_PORT);
+  await steer(createNftSteering());
+  const client = createSocket('udp4');
+  t.after(() => client.close());
+  await once(client.bind(PORT, vip), 'listening');
+  client.connect(PORT, vip);
+  await once(client, 'connect');
+
+  await hears(client, 'proxy 1');
+});
+
 test('the redirects are installed in a user namespace, which may not rewrite packets', () => {
   const steeringUrl = import.meta.resolve('../../src/linux/nftables/steering.ts');
   const script = `
@@ -235,15 +248,21 @@ test('a flow leaves the proxy when its redirect is removed, as for IPVS', async 
   await hears(client, 'successor 1');
 });
 
+/** A frontend whose only eligible backend has this port. */
+function plansFor(port: number): readonly ForwardPlan[] {
+  const [address] = VIPS;
+  const backends = [
+    { name: `${port}`, address: '10.78.0.1', port, weight: 1, mode: 'masquerade' },
+  ] as const;
+  return [
+    { name: 'dns', address, port: PORT, protocol: 'udp', scheduler: 'round-robin', backends },
+  ];
+}
+
 test('a flow that began during a firewall reload reaches the data path nftables', async (t) => {
   const [vip] = VIPS;
   const forwarder = createNftForwarder(slotsOf);
-  const backends = [
-    { name: 'a', address: '10.78.0.1', port: 5353, weight: 1, mode: 'masquerade' },
-  ] as const;
-  const plans = [
-    { name: 'dns', address: vip, port: PORT, protocol: 'udp', scheduler: 'round-robin', backends },
-  ] as const;
+  const plans = plansFor(5353);
   await serveUdp(t, 'backend', '10.78.0.1', 5353);
   await forwarder.set(plans);
   run('nft flush ruleset');
@@ -254,4 +273,19 @@ test('a flow that began during a firewall reload reaches the data path nftables'
   await forwarder.set(plans);
 
   await hears(client, 'backend 1');
+});
+
+test('a flow stays with its draining backend through a firewall reload', async (t) => {
+  const forwarder = createNftForwarder(slotsOf);
+  await serveUdp(t, 'draining', '10.78.0.1', 5353);
+  await serveUdp(t, 'other', '10.78.0.1', 5354);
+  await forwarder.set(plansFor(5353));
+  const client = await clientOf(t, VIPS[0]);
+  await hears(client, 'draining 1');
+  await forwarder.set(plansFor(5354));
+  run('nft flush ruleset');
+
+  await forwarder.set(plansFor(5354));
+
+  await hears(client, 'draining 1');
 });

@@ -293,8 +293,14 @@ export class NftForwarder implements Forwarder {
     this.#rules = rules;
     this.#confirm();
     // A UDP flow that began while a firewall reload had removed the rules would never reach them.
-    const udpPlans = wasLost ? plans.filter(({ protocol }) => protocol === 'udp') : [];
-    await Promise.all([...new Set(udpPlans.map((it) => it.address))].map((it) => this.receive(it)));
+    if (wasLost) await Promise.all(plans.map((plan) => this.#endUntranslated(plan)));
+  }
+
+  /** Unlike {@link receive}, this keeps the flows of a backend that takes no new ones. */
+  async #endUntranslated(plan: ForwardPlan): Promise<void> {
+    if (plan.protocol !== 'udp' || !this.#isHere(plan.address)) return;
+    const fits = ({ to, answers }: Connection): boolean => isSame(to, plan) && isSame(to, answers);
+    await this.#conntrack.end(plan.address, 'udp', fits);
   }
 
   async #replace(rules: ForwardRules): Promise<void> {

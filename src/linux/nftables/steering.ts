@@ -117,7 +117,9 @@ ${restore.join('')}  }
  */
 function rewriteRule({ address, protocol, toPort }: Redirect, from: number, to: number): string {
   const match = `${familyOf(address)} daddr ${address} meta l4proto ${protocol} th dport ${from}`;
-  return `    ${match} ct status dnat ct reply proto-src ${toPort} th dport set ${to}\n`;
+  // A reply to a client on this host passes the input hook too, and may be for the same port.
+  const isRedirected = `ct direction original ct status dnat ct reply proto-src ${toPort}`;
+  return `    ${match} ${isRedirected} th dport set ${to}\n`;
 }
 
 function familyOf(address: string): 'ip' | 'ip6' {
