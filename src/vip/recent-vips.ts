@@ -12,9 +12,10 @@
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 
 /** How long a VIP counts as recently held. That covers an election, or the restart of an agent. */
-export const RECENT_MS: Millis = 60_000;
-/** A holder announces only 32 VIPs in 10 s, so each of many VIPs must count for longer. */
+const RECENT_MS: Millis = 60_000;
+/** The rate of ARP packets is limited, so a member learns less often that each of many is held. */
 const RECENT_PER_VIP_MS: Millis = 400;
+const MAX_RECENT_MS: Millis = 300_000;
 const SAVE_EVERY_MS: Millis = 10_000;
 /** A VIP that is not in the file yet is saved after this time, when its claim is over. */
 const SAVE_NEW_MS: Millis = 100;
@@ -38,6 +39,16 @@ export function momentOf(clock: Clock, wallMs = clock.wallNow()): Moment {
 export function ageOf(clock: Clock, moment: Moment | undefined): Millis {
   if (moment === undefined) return Number.POSITIVE_INFINITY;
   return Math.max(clock.now() - moment.at, clock.wallNow() - moment.wallMs);
+}
+
+/** Whether one of `vipCount` VIPs counts as recently held, if it was last held at `moment`. */
+export function isRecentlyHeld(
+  clock: Clock,
+  moment: Moment | undefined,
+  vipCount: number,
+): boolean {
+  const recentMs = Math.max(RECENT_MS, vipCount * RECENT_PER_VIP_MS);
+  return ageOf(clock, moment) < Math.min(recentMs, MAX_RECENT_MS);
 }
 
 export interface RecentVipsDeps {
@@ -65,9 +76,8 @@ export class RecentVips {
   }
 
   has(address: string): boolean {
-    const recentMs = Math.max(RECENT_MS, this.#vipCount() * RECENT_PER_VIP_MS);
     const { clock, holds } = this.#deps;
-    return holds(address) || ageOf(clock, this.#notedAt.get(address)) < recentMs;
+    return holds(address) || isRecentlyHeld(clock, this.#notedAt.get(address), this.#vipCount());
   }
 
   note(address: string): void {

@@ -9,12 +9,12 @@
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { PoolSpec, Spec } from '../../cluster/spec/spec.ts';
-import { noServices } from '../../cluster/state/services.ts';
+import { noServices, type ServiceState } from '../../cluster/state/services.ts';
 import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import type { AnnounceLink, Link, Urgency } from '../../vip/ports.ts';
-import { ageOf, type Moment, momentOf, RECENT_MS } from '../../vip/recent-vips.ts';
+import { ageOf, isRecentlyHeld, type Moment, momentOf } from '../../vip/recent-vips.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
@@ -44,7 +44,9 @@ export class ClaimProbes {
   /** By VIP, when another member or this host's previous agent was last known to serve it. */
   readonly #servedAt: Map<string, Moment>;
   #state = emptyState;
-  /** Since when the assignments have been unchanged and current. Infinite without a grant. */
+  /** By VIP, since when its assignment and its link have been unchanged. */
+  readonly #assignedAt = new Map<string, Millis>();
+  /** Since when the assignments have been current. Infinite without a grant. */
   #since = Number.POSITIVE_INFINITY;
   /** The last renewal of this host's grant. The assignments say nothing about any later time. */
   #renewedAt: Moment | undefined;
@@ -56,7 +58,8 @@ export class ClaimProbes {
 
   /** Whether a claim of the VIP is a failover, which a device's answer does not prevent. */
   wasServed(address: string): boolean {
-    return ageOf(this.#deps.clock, this.#servedAt.get(address)) < RECENT_MS;
+    const { assignments } = this.#state.services ?? noServices;
+    return isRecentlyHeld(this.#deps.clock, this.#servedAt.get(address), assignments.size);
   }
 
   /**
@@ -79,17 +82,26 @@ export class ClaimProbes {
     this.#noteServed();
     // An edit may put a VIP on another link, where its claim is a first claim again.
     const moved = movedPools(this.#state.spec, state.spec);
-    for (const vip of this.#servedAt.keys()) {
+    for (const vip of new Set([...this.#servedAt.keys(), ...this.#assignedAt.keys()])) {
       const [before, after] = [this.#state.services?.allocations.get(vip), allocations.get(vip)];
       const hasMoved = before !== undefined && before.interface !== after?.interface;
       if (after !== undefined && !hasMoved && !moved.has(after.pool)) continue;
       this.#servedAt.delete(vip);
-      this.#since = now;
+      if (this.#assignedAt.has(vip)) this.#assignedAt.set(vip, now);
     }
-    if (!hasGrant) this.#since = Number.POSITIVE_INFINITY;
-    else if (assignments !== this.#state.services?.assignments) this.#since = now;
-    else this.#since = Math.min(this.#since, now);
+    if (assignments !== this.#state.services?.assignments) this.#noteAssigned(assignments, now);
+    this.#since = hasGrant ? Math.min(this.#since, now) : Number.POSITIVE_INFINITY;
     this.#state = state;
+  }
+
+  /** Each VIP has its own time, because in a busy cluster some assignment is always new. */
+  #noteAssigned(assignments: ServiceState['assignments'], now: Millis): void {
+    for (const vip of this.#assignedAt.keys())
+      if (!assignments.has(vip)) this.#assignedAt.delete(vip);
+    for (const [vip, { owner, index }] of assignments) {
+      const before = this.#state.services?.assignments.get(vip);
+      if (before?.owner !== owner || before.index !== index) this.#assignedAt.set(vip, now);
+    }
   }
 
   /**
@@ -103,6 +115,7 @@ export class ClaimProbes {
     if (seen === undefined || seen.at - this.#since < lastingMs) return;
     const shared = new Set(spec.pools?.filter((it) => it.shared).map(({ name }) => name));
     for (const [vip, { owner, revoked }] of assignments) {
+      if (seen.at - (this.#assignedAt.get(vip) ?? seen.at) < lastingMs) continue;
       const isShared = shared.has(allocations.get(vip)?.pool ?? '');
       if (!revoked && !isShared && owner !== this.#deps.selfId) this.#servedAt.set(vip, seen);
     }
@@ -141,10 +154,10 @@ export class ClaimProbes {
   }
 }
 
-/** The names of the pools that an edit has put on other links. */
+/** The names of the pools that an edit has put on other links, or has shared or unshared. */
 function movedPools(before: Spec, after: Spec): ReadonlySet<string> {
   const linksOf = (pool: PoolSpec): string =>
-    [pool.interface, pool.interfaces, pool.announce, pool.arp].join();
+    [pool.interface, pool.interfaces, pool.announce, pool.arp, pool.shared].join();
   const former = before === after ? [] : (before.pools ?? []);
   const moved = former.filter((old) =>
     after.pools?.some((pool) => pool.name === old.name && linksOf(pool) !== linksOf(old)),

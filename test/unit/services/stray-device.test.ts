@@ -1,6 +1,10 @@
 /** A device that has a Service VIP prevents the VIP's first claim, but not its failover. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
+import { emptyState } from '../../../src/cluster/state/state.ts';
+import { ClaimProbes } from '../../../src/services/holder/claim-probes.ts';
+import { FakeClock } from '../../conformance/fakes.ts';
 import { linesOf } from '../cluster/alarm-lines.ts';
 import { type ClusterOptions, Segment, SegmentHost } from './segment.ts';
 
@@ -27,6 +31,44 @@ for (const how of ['stops', 'dies']) {
     assert.match(linesOf(second.agent?.alarms() ?? []).join(), new RegExp(`by ${device.mac}`));
   });
 }
+
+test('a VIP fails over despite a device while other VIPs keep moving', async () => {
+  const moving = '10.0.1.2';
+  const { segment, cluster, first, second, plugIn } = begin({ vips: [vip, moving] });
+  await segment.run(5_000);
+  plugIn();
+  for (let move = 0; move < 30; move++) {
+    cluster.move(moving, move % 2 === 0 ? null : second);
+    await segment.run(3_000);
+  }
+  cluster.failOver(Object.assign(first, { isPlugged: false, hasGrant: false }));
+  await segment.run(1_000);
+  assert.equal(segment.holders(vip).length, 1);
+});
+
+test('one of 300 VIPs still counts as served a minute after it has moved', () => {
+  const clock = new FakeClock();
+  const probes = new ClaimProbes({ clock, selfId: 'n3' } as never);
+  const vips = [vip, ...Array.from({ length: 299 }, (_, at) => `fd00::${at + 1}`)];
+  const allocations = new Map(
+    vips.map((address) => [address, { address, pool: 'p' } as Allocation]),
+  );
+  const assignTo = (owner: string, seconds: number): void => {
+    const assignments = new Map(vips.map((it) => [it, { owner, revoked: false, index: 1 }]));
+    probes.follow({ ...emptyState, services: { ...noServices, allocations, assignments } }, true);
+    for (let second = 0; second < seconds; second++) {
+      clock.advance(1_000);
+      probes.noteRenewal();
+    }
+  };
+  assignTo('n1', 100);
+  // This is too short for the assignment to count, because n2 may still be probing.
+  assignTo('n2', 65);
+  assignTo('n3', 1);
+  assert.ok(probes.wasServed(vip));
+  clock.advance(60_000);
+  assert.ok(!probes.wasServed(vip));
+});
 
 test('a VIP that its first owner has refused is refused by the next one too', async () => {
   const { segment, cluster, first, second, plugIn } = begin();
