@@ -11,6 +11,7 @@ let network: Network;
 forwarderSuite({
   name: 'ipvs',
   endsOwnIdleOnly: true,
+  nudges: true,
   schedulers: ['round-robin', 'weighted', 'least-connections', 'source-hash'],
   protocols: ['tcp', 'udp'],
   keepsPorts: true,

@@ -197,7 +197,18 @@ class IpvsForwarder implements VirtualServerForwarder {
     });
   }
 
-  resetBackend(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
+  /**
+   * Removing the destination resets a client only when it next sends, which takes long if it is
+   * idle or has backed off. So TCP connections are first reset one by one, as far as that succeeds.
+   */
+  async resetBackend(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
+    const all = { silentMs: 0, connections: Number.POSITIVE_INFINITY };
+    const isTcp = frontend.protocol === 'tcp';
+    const ended = isTcp ? await this.endIdle(frontend, backend, all).catch(() => 0) : 0;
+    return Math.max(ended, await this.#removeDestination(frontend, backend));
+  }
+
+  #removeDestination(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
     return this.#inTurn(async () => {
       const servers = this.#open();
       const mark = this.#marks.get(keyOf(frontend));
@@ -238,7 +249,7 @@ class IpvsForwarder implements VirtualServerForwarder {
         },
       });
       if (empties && ended < limit.connections && !isUsed())
-        await this.resetBackend(frontend, backend);
+        await this.#removeDestination(frontend, backend);
       return ended;
     } finally {
       conntrack.close();
