@@ -25,6 +25,7 @@ import type {
 } from '../../lb/ports.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
 import { endIdle } from '../netlink/idle-connections.ts';
+import { endBypassing } from '../netlink/untranslated.ts';
 import { nft, tableExists } from '../nftables/nft.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
@@ -304,11 +305,13 @@ class IpvsForwarder implements VirtualServerForwarder {
   }
 
   /**
-   * Called when a VIP arrives on this host. There are no stale connections to clear, because IPVS
-   * tracks only those that it has scheduled.
+   * Called when a VIP, or a plan for it, arrives on this host. A UDP flow that began before has a
+   * conntrack entry without NAT. IPVS would schedule the flow, but it would never be masqueraded.
    */
-  async receive(): Promise<number> {
-    return 0;
+  receive(address: string): Promise<number> {
+    const plans = this.#plans.filter((it) => it.address === address && it.protocol === 'udp');
+    // No flow belongs on any port of the VIP itself.
+    return endBypassing(plans.map((plan) => ({ ...plan, toPort: 0 })));
   }
 
   counts(): Promise<readonly ForwardCount[]> {
