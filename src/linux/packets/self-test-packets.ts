@@ -1,5 +1,6 @@
 /**
- * Encodes and decodes the self-tests' TCP segments, and encodes their UDP datagram. Pure; decoding never throws.
+ * Encodes and decodes the self-tests' TCP segments, and encodes their UDP datagram. Pure; decoding
+ * never throws.
  */
 
 import { formatIp, ipBytes, parseIp } from '../../base/ip.ts';

@@ -84,7 +84,7 @@ export class Site {
     for (const host of stopped) assertUnitRights(host);
   }
 
-  /** On every member. It starts no process, so that a second does not last longer in the test VM. */
+  /** On every member, and without a process, which would take seconds in the test VM. */
   setForwarding(forwards: boolean): void {
     const name = this.setup.family === 4 ? 'ipv4/ip_forward' : 'ipv6/conf/all/forwarding';
     for (const { namespace } of this.members) {
@@ -222,7 +222,7 @@ export class Site {
     return { ...spec, timing };
   }
 
-  /** Admits what "Ports" and "Firewall" in docs/reference/requirements.md list, and nothing else. */
+  /** Admits only what "Ports" and "Firewall" in docs/reference/requirements.md list. */
   #firewall(): string {
     const frontendRules = this.setup.frontends.map((frontend) => {
       const { protocol, port } = this.targetOf(frontend);
