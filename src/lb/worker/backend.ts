@@ -41,6 +41,8 @@ export interface Backend {
   late: LateAnswer | null;
   /** When the last probe began. */
   probedAt: Millis;
+  /** When its host last refused a probe after a silence that was long enough for a reboot. */
+  rebootedAt: Millis;
   /** Set once the backend has left the frontend, if it is probed for a while longer. */
   checkedUntil: Millis | null;
 }
@@ -63,6 +65,7 @@ export function newBackend(desired: DesiredBackend, nowWallMs: number, id = desi
     probe: null,
     late: null,
     probedAt: Number.NEGATIVE_INFINITY,
+    rebootedAt: Number.NEGATIVE_INFINITY,
     checkedUntil: null,
   };
 }

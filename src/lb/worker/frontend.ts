@@ -78,6 +78,11 @@ const REOPEN_MS: Millis = 500;
  * time.
  */
 const PENALTY_MS: Millis = 5_000;
+/**
+ * A backend that has rebooted counts as gone for this long. Its next probe can follow at once, and
+ * the agent and the other workers, which reset its connections too, would miss so short a verdict.
+ */
+const REPORT_REBOOT_MS: Millis = 2_000;
 /** How long a backend is still probed after it has left a UDP frontend. */
 export const CHECK_REMOVED_MS: Millis = 600_000;
 
@@ -429,16 +434,16 @@ export class Frontend {
     const wasSuspect = before.silent === true && this.#resetVeto.isGraceOver(backend, SUSPECT_MS);
     this.#resetVeto.observe(backend, result, way, this.#backends.values());
     // A host that was only paused returns with its server running, so this one has rebooted.
-    if (wasSuspect && result.refused === true) {
-      this.#know(backend, unlessSame(before, { ...before, gone: true, refuses: false }));
-      return;
-    }
+    const now = this.#deps.clock.now();
+    if (wasSuspect && result.refused === true) backend.rebootedAt = now;
+    const hasRebooted = result.refused === true && now < backend.rebootedAt + REPORT_REBOOT_MS;
     const health = afterProbe(before, result, this.#thresholds());
     const hadVanished = hasVanished(before, this.#desired.protocol);
     const isMissing = health.gone && (hadVanished || !this.#resetVeto.covers(backend));
     const silent = isMissing && !health.acceptsTcp && !health.refuses;
     const gone = isMissing && (hadVanished || !silent || this.#resetVeto.isGraceOver(backend));
-    this.#know(backend, unlessSame(before, { ...health, gone, silent }));
+    const presence = hasRebooted ? { gone: true, refuses: false } : { gone, silent };
+    this.#know(backend, unlessSame(before, { ...health, ...presence }));
     if (backend.checkedUntil !== null && !this.#keepChecking(backend)) this.#reconcile();
   }
 

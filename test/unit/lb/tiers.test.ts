@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
-import type { ProbeResult } from '../../../src/lb/health/health.ts';
+import { hasVanished, type ProbeResult } from '../../../src/lb/health/health.ts';
 import { RESET_BATCH, RESET_EVERY_MS, Resets } from '../../../src/lb/health/resets.ts';
 import { planOf } from '../../../src/lb/kernel/plans.ts';
 import { Frontend } from '../../../src/lb/worker/frontend.ts';
@@ -311,6 +311,18 @@ test('a host that reboots within the grace loses its connections when it refuses
   assert.equal(fixture.reset.size, 0);
   await fixture.run(1_000, 'refused');
   assert.deepEqual([...fixture.reset], ['a']);
+});
+
+test('a reboot stays in the report beyond the next probe, so that the agent sees it', async () => {
+  const fixture = new Fixture();
+  const isReported = (): boolean =>
+    fixture.frontend.report().backends.some((it) => hasVanished(it, 'tcp'));
+  await fixture.run(5_000, 'silent');
+  assert.ok(!isReported());
+  await fixture.run(2_000, 'refused');
+  assert.ok(isReported());
+  await fixture.run(2_000, 'refused');
+  assert.ok(!isReported());
 });
 
 test('backends that are all unreachable, and return one by one, are not reset', async () => {
