@@ -113,7 +113,9 @@ test('a lease stays with the Services that share its address', () => {
   const both = settle([service('a', sharing), b]);
   assert.deepEqual(clientIds(both), ['c/lan/ns/a']);
   assert.deepEqual(clientIds(plan([b], both)), ['c/lan/ns/a']);
-  assert.deepEqual(clientIds(plan([service('a', dhcp), b], both)), ['c/lan/ns/a', 'c/lan/ns/a/2']);
+  const apart = [service('a', dhcp), b];
+  assert.deepEqual(clientIds(plan(apart, both)), ['c/lan/ns/a', 'c/lan/ns/b']);
+  assert.deepEqual(clientIds(plan(apart, plan([b], both))), ['c/lan/ns/a', 'c/lan/ns/a/2']);
   assert.deepEqual(clientIds(plan([], both)), []);
   assert.equal(settle([service('a', dhcp), service('b', dhcp, 81)]).allocations.size, 2);
 });

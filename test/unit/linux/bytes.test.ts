@@ -77,7 +77,7 @@ test('relocate() writes map descriptors and keeps the destination register', () 
 });
 
 test('steeringRules() redirects inbound and local traffic, and closes the proxy port', () => {
-  const redirected = 'ct status dnat ct reply proto-src 40001';
+  const redirected = 'ct direction original ct status dnat ct reply proto-src 40001';
   const rules = steeringRules([
     { address: '10.0.0.100', port: 6443, protocol: 'tcp', toPort: 40001 },
     { address: 'fd00::100', port: 6443, protocol: 'tcp', toPort: 40001 },

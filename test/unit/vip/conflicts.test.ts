@@ -61,8 +61,8 @@ describe('a non-member claims a VIP that is defended', () => {
     conflicts.handleClaim({ address, mac: stranger });
 
     assert.deepEqual(linesOf(conflicts.alarms()), [
-      `${address} was claimed by ${stranger}, which is not a member, and defended; find ` +
-        'that host and remove the address from it; but if that host has joined this cluster, the ' +
+      `${address} was claimed by ${stranger}, which is not a member, and defended; remove the ` +
+        'address from that host or from the spec; but if that host has joined this cluster, the ' +
         'reporting host may have been rolled back, as to a VM snapshot, so stop its agent instead',
     ]);
     clock.advance(60_001);
