@@ -63,7 +63,7 @@ export class RecentVips {
   readonly #deps: RecentVipsDeps;
   readonly #vipCount: () => number;
   /** By VIP, when it was last known to be the cluster's. */
-  readonly #notedAt = new Map<string, Moment>();
+  readonly #notedAt = new Map<string, Moment & { readonly isObserved?: boolean }>();
   #timer: Timer | null = null;
 
   constructor(deps: RecentVipsDeps, vipCount: () => number) {
@@ -77,12 +77,17 @@ export class RecentVips {
 
   has(address: string): boolean {
     const { clock, holds } = this.#deps;
-    return holds(address) || isRecentlyHeld(clock, this.#notedAt.get(address), this.#vipCount());
+    const noted = this.#notedAt.get(address);
+    // A follower observes the holder only every few seconds. If NTP steps its wall clock forward in
+    // between, that must not turn a failover into a first claim.
+    const moment = noted?.isObserved === true ? { ...noted, wallMs: clock.wallNow() } : noted;
+    return holds(address) || isRecentlyHeld(clock, moment, this.#vipCount());
   }
 
   note(address: string): void {
     if (this.#timer === null || !this.#notedAt.has(address)) this.#saveAfter(SAVE_NEW_MS);
-    this.#notedAt.set(address, momentOf(this.#deps.clock));
+    const { clock, holds } = this.#deps;
+    this.#notedAt.set(address, { ...momentOf(clock), isObserved: !holds(address) });
   }
 
   stop(): void {

@@ -14,7 +14,7 @@ import { type ClusterState, emptyState } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { probeCodec } from '../../vip/frames.ts';
 import type { AnnounceLink, Link, Urgency } from '../../vip/ports.ts';
-import { ageOf, isRecentlyHeld, type Moment, momentOf } from '../../vip/recent-vips.ts';
+import { isRecentlyHeld, type Moment, momentOf } from '../../vip/recent-vips.ts';
 import type { SharedRounds } from './shared-rounds.ts';
 import type { Entry } from './vip-entries.ts';
 import { isRefused } from './vip-state.ts';
@@ -69,7 +69,8 @@ export class ClaimProbes {
   noteRenewal(): void {
     const { clock } = this.#deps;
     const { grantMs } = this.#state.services ?? noServices;
-    if (ageOf(clock, this.#renewedAt) > grantMs + CLAIM_MS) {
+    // A step of the wall clock is no such time, if the grants go on.
+    if (clock.now() - (this.#renewedAt?.at ?? Number.NEGATIVE_INFINITY) > grantMs + CLAIM_MS) {
       this.#noteServed();
       this.#since = Math.max(this.#since, clock.now());
     }

@@ -121,19 +121,26 @@ for (const [seconds, isHeld] of [
   });
 }
 
-test('assignments from before a suspension do not count as served', async () => {
-  const { segment, cluster, first, second, plugIn } = begin();
-  await segment.run(5_000);
-  cluster.kill(first);
-  plugIn();
-  const { clock } = segment;
-  const wallNow = clock.wallNow.bind(clock);
-  clock.wallNow = () => wallNow() + 120_000;
-  await segment.run(1_000);
-  cluster.failOver(first);
-  await segment.run(1_000);
-  assert.deepEqual([segment.holders(vip), second.agent?.refusals()], [[], [vip]]);
-});
+for (const [event, grantsGoOn] of [
+  ['a step of the clock', true],
+  ['a suspension', false],
+] as const) {
+  test(`assignments from before ${event} ${grantsGoOn ? 'count' : 'do not count'}`, async () => {
+    const { segment, cluster, first, second, plugIn } = begin();
+    await segment.run(5_000);
+    cluster.kill(first);
+    plugIn();
+    const { clock } = segment;
+    const wallNow = clock.wallNow.bind(clock);
+    clock.wallNow = () => wallNow() + 120_000;
+    if (!grantsGoOn) clock.pause(5_000);
+    await segment.run(1_000);
+    cluster.failOver(first);
+    await segment.run(1_000);
+    const expected = grantsGoOn ? [[second], []] : [[], [vip]];
+    assert.deepEqual([segment.holders(vip), second.agent?.refusals()], expected);
+  });
+}
 
 test("a pool that is no longer shared leaves its VIP to the other cluster's holder", async () => {
   const segment = new Segment();

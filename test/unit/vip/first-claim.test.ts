@@ -215,7 +215,7 @@ class SteppedClock extends FakeClock {
 for (const [after, passedMs, steppedMs, held] of [
   ['half a minute without a holder', MINUTE_MS / 2, 0, [API]],
   ['two minutes without a holder', 2 * MINUTE_MS, 0, []],
-  ['a suspension for two minutes', 0, 2 * MINUTE_MS, []],
+  ['a forward step of the clock', 0, 2 * MINUTE_MS, [API]],
   ['a backward step of the clock', 1_000, -10 * MINUTE_MS, [API]],
   ['two minutes and a backward step of the clock', 2 * MINUTE_MS, -2 * MINUTE_MS, []],
 ] as const) {
