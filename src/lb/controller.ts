@@ -82,6 +82,8 @@ export class LbController {
    */
   #absence = 'the proxy worker is starting';
   #absentSinceWallMs: number;
+  /** By `address:port` of a UDP redirect, the firewall chain that drops all of its clients. */
+  #blockingChains: ReadonlyMap<string, string> = new Map();
   #started = false;
   /**
    * Whether {@link set} has been called. Until then, the kernel data paths that the previous agent
@@ -401,6 +403,22 @@ export class LbController {
     const before = this.#state.steered;
     this.#state.steered = this.#workerDirector.steeredBy(redirects);
     if (!sameMembers(before, this.#state.steered)) this.#requestReconcile();
+    void this.#checkFirewall(redirects);
+  }
+
+  /**
+   * Other members notice a closed TCP port by connecting to it. They cannot do that for UDP, so
+   * this host reads its own firewall whenever it checks its redirects.
+   */
+  async #checkFirewall(redirects: readonly Redirect[]): Promise<void> {
+    const chains = new Map<string, string>();
+    for (const { address, port } of redirects.filter(({ protocol }) => protocol === 'udp')) {
+      const chain = await this.#deps.kernel.selfTest.blocksUdp?.(address, port);
+      if (chain != null) chains.set(hostPort(address, port), chain);
+    }
+    if (chains.size === 0 && this.#blockingChains.size === 0) return;
+    this.#blockingChains = chains;
+    this.#changed();
   }
 
   #reported(frontends: readonly FrontendReport[]): void {
@@ -422,7 +440,7 @@ export class LbController {
   }
 
   #viewOf(frontend: DesiredFrontend): FrontendView {
-    const { name } = frontend;
+    const { name, address, port, protocol } = frontend;
     const state = this.#state;
     return frontendView({
       frontend,
@@ -437,6 +455,8 @@ export class LbController {
       absentSinceWallMs: this.#absentSinceWallMs,
       workerFailure: this.#pool.failure,
       steeringError: this.#steering.error,
+      blockingChain:
+        protocol === 'udp' ? this.#blockingChains.get(hostPort(address, port)) : undefined,
       loops: (backend) => state.loops(backend),
     });
   }

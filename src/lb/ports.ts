@@ -505,6 +505,8 @@ export interface SelfTest<Other = never> {
    * Never rejects.
    */
   keepsOut?(vip: string, port: number, isUdp?: boolean): Promise<string | null>;
+  /** The input chain that drops every UDP client of `vip` and `port`, or null. Never rejects. */
+  blocksUdp?(vip: string, port: number): Promise<string | null>;
   /** Describes an input rule that DNAT from `vip` to `backend` bypasses, or null. Never rejects. */
   bypassesFirewall?(
     vip: Pick<ForwardPlan, 'address' | 'port'>,

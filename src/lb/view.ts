@@ -34,6 +34,8 @@ export interface FrontendState {
   readonly absentSinceWallMs: number;
   readonly workerFailure: string | null;
   readonly steeringError: string | null;
+  /** The firewall chain that drops all clients of this UDP frontend, if one does. */
+  readonly blockingChain?: string | undefined;
   readonly loops: (backend: DesiredBackend) => boolean;
 }
 
@@ -72,10 +74,13 @@ function hasFallenBack({ frontend, path, kernel }: FrontendState): boolean {
 }
 
 /** Why the proxy cannot serve clients. Without a report, the backends show the reason. */
-function proxyProblem({ report, workerFailure, steeringError }: FrontendState): string | null {
+function proxyProblem(state: FrontendState): string | null {
+  const { frontend, report, workerFailure, steeringError, blockingChain } = state;
   if (report === undefined) return null;
   if (workerFailure !== null) return `the proxy worker ${workerFailure}; retrying`;
   if (report.error !== null) return `cannot listen: ${report.error}`;
+  if (blockingChain !== undefined)
+    return `the firewall's chain ${blockingChain} drops all clients: open ${frontend.port}/udp`;
   if (steeringError === null) return null;
   return `the VIP is not steered to the proxy, retrying: ${steeringError}`;
 }

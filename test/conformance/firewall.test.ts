@@ -262,3 +262,26 @@ for (const iptables of ['iptables', 'iptables-legacy']) {
     assert.match((await bypassed()) ?? '', /filter INPUT/);
   });
 }
+
+const dropsByDefault = 'add chain inet theirs input { policy drop ; }';
+for (const [isBlocked, ...rules] of [
+  [true, dropsByDefault, 'ct state established accept', 'iif lo accept', 'tcp dport 53 accept'],
+  [true, dropsByDefault, 'udp dport 32768-60999 accept'],
+  [true, 'udp dport 53 reject'],
+  [true, ...notLocal, '-A INPUT -p udp --dport 123 -j ACCEPT', '-A INPUT -j REJECT'],
+  [false, ...notLocal],
+  [false, 'ip saddr 192.0.2.7 drop'],
+  [false, 'udp dport 53 limit rate over 100/second drop'],
+  [false, dropsByDefault, 'udp dport 53 accept'],
+  [false, dropsByDefault, 'udp dport { 53, 123 } accept'],
+  [false, dropsByDefault, 'ip saddr 10.0.0.0/24 accept'],
+  [false, dropsByDefault, 'iifname eth0 accept'],
+  [false, dropsByDefault, 'ct status dnat accept'],
+  [false, dropsByDefault, 'udp dport vmap { 53 : accept }'],
+  [false, '-A INPUT -p udp -m multiport --dports 53,123 -j ACCEPT', '-A INPUT -j DROP'],
+] as const) {
+  test(`${rules.join('; ')}: ${isBlocked ? 'no' : 'a'} UDP client may pass`, async () => {
+    set(rules);
+    assert.equal((await firewall.chainAgainstAll('10.0.0.100', 53)) !== null, isBlocked);
+  });
+}

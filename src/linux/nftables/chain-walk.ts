@@ -19,6 +19,10 @@ export interface Walk {
   readonly drops: readonly Drop[];
   /** Whether a rule is known to accept the packet, at least from some clients. */
   readonly isAccepted: boolean;
+  /** Whether some rule could accept the packet. If not, a rule drops it, or the policy applies. */
+  readonly mayAccept: boolean;
+  /** Whether no packet reaches the chain's policy. */
+  readonly isDecided: boolean;
 }
 
 /**
@@ -37,7 +41,7 @@ const RULES_PER_TURN = 100;
 
 export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promise<Walk> {
   const drops: Drop[] = [];
-  let isAccepted = false;
+  let [isAccepted, mayAccept] = [false, false];
   let chainsLeft = MAX_CHAINS;
   let rulesSeen = 0;
   const pace = async (): Promise<void> => {
@@ -53,7 +57,9 @@ export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promi
       await pace();
       const rule = `${chain} ${position++}`;
       const { verdict } = outcome;
-      if (verdict === null || !progress.mayMatch(outcome)) continue;
+      if (!progress.mayMatch(outcome)) continue;
+      mayAccept ||= verdict?.kind === 'accept' || outcome.hidesVerdict === true;
+      if (verdict === null) continue;
       progress.record(outcome, await apply(verdict, rule, narrow(entering, outcome)));
       if (progress.isComplete) return !progress.mayReturn;
     }
@@ -68,9 +74,10 @@ export async function walkChain(first: string, outcomesOf: ChainOutcomes): Promi
     return kind !== 'return';
   }
 
-  await walk(first, { matches: 'yes', filtersBySource: false });
-  if (chainsLeft >= 0) return { drops, isAccepted };
-  return { drops: [{ rule: 'too many chains', clients: 'some' }], isAccepted: false };
+  const isDecided = await walk(first, { matches: 'yes', filtersBySource: false });
+  if (chainsLeft >= 0) return { drops, isAccepted, mayAccept, isDecided };
+  const drop = { rule: 'too many chains', clients: 'some' } as const;
+  return { drops: [drop], isAccepted: false, mayAccept: true, isDecided };
 }
 
 /**

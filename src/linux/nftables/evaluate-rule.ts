@@ -40,6 +40,8 @@ export interface Outcome {
   readonly selector: string | null;
   /** Null if the rule has no verdict, so that the packet goes on to the next rule. */
   readonly verdict: Verdict | null;
+  /** The rule takes its verdict from a map or from another program, so it may accept the packet. */
+  readonly hidesVerdict?: true;
 }
 
 /**
@@ -116,6 +118,7 @@ class RuleEvaluation {
   /** The expressions read so far for the rule's current test, such as a load and its comparison. */
   #expressions: (readonly [name: string, data: Attributes])[] = [];
   #verdict: Verdict | null = null;
+  #hidesVerdict = false;
 
   constructor(packet: Packet) {
     this.#packet = packet;
@@ -128,6 +131,7 @@ class RuleEvaluation {
       filtersBySource: this.#filtersBySource,
       selector: this.#selector,
       verdict: this.#verdict,
+      ...(this.#hidesVerdict && { hidesVerdict: true }),
     };
   }
 
@@ -135,6 +139,7 @@ class RuleEvaluation {
   next(name: string, data: Attributes): boolean {
     if (name === 'counter' || name === 'log') return true;
     this.#expressions.push([name, data]);
+    this.#hidesVerdict ||= name === 'queue' || (name === 'target' && textOf(data, 1) === 'NFQUEUE');
     switch (name) {
       case 'payload':
         return this.#load(number(data, 1), this.#payload(data));
@@ -208,6 +213,7 @@ class RuleEvaluation {
     // are searched for the client's address.
     const isSource = [...this.#registers.values()].includes('source');
     const isVerdictMap = data.has(3) && number(data, 3) === 0;
+    this.#hidesVerdict ||= isVerdictMap;
     if (isVerdictMap && isSource) this.#verdict = DROP;
     return this.#take(isSource ? 'source' : null);
   }

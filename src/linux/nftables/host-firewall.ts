@@ -9,7 +9,7 @@
  * a CNI enforces the same policy on forwarded packets, so that DNAT lets nothing past it.
  */
 
-import { type AddressPort, ipFamily, parseIp } from '../../base/ip.ts';
+import { type AddressPort, hostPort, ipFamily, parseIp } from '../../base/ip.ts';
 import {
   NFTA_CHAIN_NAME,
   NFTA_CHAIN_TABLE,
@@ -32,6 +32,8 @@ import { isUnrelatedChain } from './unrelated-chains.ts';
 const NFT_MSG_GETCHAIN = (10 << 8) | 4;
 const NFT_MSG_GETRULE = (10 << 8) | 7;
 const NFTA_CHAIN_HOOK = 4;
+const NFTA_CHAIN_POLICY = 5;
+const NF_DROP = 0;
 const NFTA_CHAIN_TYPE = 7;
 const NFTA_HOOK_HOOKNUM = 1;
 const NFTA_RULE_EXPRESSIONS = 4;
@@ -46,6 +48,7 @@ interface Chain {
 type Hook = keyof typeof HOOKS;
 interface BaseChain extends Chain {
   readonly hook: number;
+  readonly dropsByDefault: boolean;
 }
 
 /** The first packet of a known client. */
@@ -71,6 +74,8 @@ export class Firewall {
   #arrivals = '';
   #chains: readonly BaseChain[] = [];
   readonly #answers = new Map<string, readonly ChainDrop[]>();
+  /** The UDP frontends that {@link chainAgainstAll} has found open in this ruleset. */
+  readonly #open = new Set<string>();
 
   /** @param socket a netfilter socket that nothing else uses during a query */
   constructor(socket: NetlinkSocket, clientLinks: () => readonly ClientLink[]) {
@@ -82,6 +87,19 @@ export class Firewall {
   async chainAgainstSome(vip: string, port: number, isUdp = false): Promise<string | null> {
     const drops = await this.#find('input', vip, { port, isUdp });
     return drops.find(({ clients }) => clients === 'some')?.chain ?? null;
+  }
+
+  /** The nftables input chain that certainly drops every UDP client of VIP:port, or null. */
+  async chainAgainstAll(vip: string, port: number): Promise<string | null> {
+    const [family, to] = [ipFamily(vip), parseIp(vip)];
+    await this.#refresh();
+    if (family === null || to === null || this.#open.has(hostPort(vip, port))) return null;
+    const packet = { family, to, port, isUdp: true, arrivals: this.#clientLinks() };
+    for await (const [chain, { mayAccept, isDecided }] of this.#walks('input', packet)) {
+      if (!mayAccept && (isDecided || chain.dropsByDefault)) return nameOf(chain);
+    }
+    this.#open.add(hostPort(vip, port));
+    return null;
   }
 
   /**
@@ -124,7 +142,7 @@ export class Firewall {
       const links = { from: link, to: '' };
       const packet = { family, from: parseIp(from), to, port, links, arrivals };
       for await (const [chain, { isAccepted }] of this.#walks('input', packet)) {
-        if (!isAccepted) chains.delete(chain);
+        if (!isAccepted) chains.delete(nameOf(chain));
       }
     }
     return [...chains];
@@ -152,12 +170,12 @@ export class Firewall {
   async #findInNftables(hook: Hook, packet: Packet): Promise<readonly ChainDrop[]> {
     const found: ChainDrop[] = [];
     for await (const [chain, { drops }] of this.#walks(hook, packet)) {
-      for (const drop of drops) found.push({ ...drop, chain });
+      for (const drop of drops) found.push({ ...drop, chain: nameOf(chain) });
     }
     return found;
   }
 
-  async *#walks(hook: Hook, packet: Packet): AsyncGenerator<readonly [chain: string, Walk]> {
+  async *#walks(hook: Hook, packet: Packet): AsyncGenerator<readonly [BaseChain, Walk]> {
     const families: number[] = [NftFamily.inet, packet.family === 4 ? NftFamily.ip : AF_INET6];
     for (const chain of this.#chains) {
       if (chain.hook !== HOOKS[hook] || !families.includes(chain.family)) continue;
@@ -166,7 +184,7 @@ export class Firewall {
         const rules = await listRules(this.#socket, { ...chain, name });
         return outcomesOf(rules, packet);
       });
-      yield [nameOf(chain), walk];
+      yield [chain, walk];
     }
   }
 
@@ -185,6 +203,7 @@ export class Firewall {
     });
     this.#chains = chains;
     this.#answers.clear();
+    this.#open.clear();
     this.#ruleset = ruleset;
   }
 }
@@ -208,6 +227,7 @@ function baseChain(payload: Buffer): BaseChain | null {
     table: text(NFTA_CHAIN_TABLE),
     name: text(NFTA_CHAIN_NAME),
     hook: decodeAttributes(hook).get(NFTA_HOOK_HOOKNUM)?.readUInt32BE(0) ?? -1,
+    dropsByDefault: attributes.get(NFTA_CHAIN_POLICY)?.readUInt32BE(0) === NF_DROP,
   };
 }
 

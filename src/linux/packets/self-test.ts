@@ -168,6 +168,12 @@ class TunSelfTest implements SelfTest {
     });
   }
 
+  async blocksUdp(vip: string, port: number): Promise<string | null> {
+    await nextTurn();
+    // A firewall that cannot be read is no evidence of a fault.
+    return this.#queue(() => this.#firewall.chainAgainstAll(vip, port)).catch(() => null);
+  }
+
   bypassesFirewall(vip: AddressPort, backend: AddressPort): Promise<string | null> {
     return this.#inTurn(() => this.#bypassed(vip, backend));
   }

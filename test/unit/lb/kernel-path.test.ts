@@ -109,6 +109,7 @@ class World {
   readonly connected: string[] = [];
   readonly formerlyRelayed = new Set<string>();
   forwards = true;
+  blockingChain: string | null = null;
   #forwarded = true;
   say: (message: unknown) => void = () => undefined;
   exit: (reason: string) => void = () => undefined;
@@ -137,6 +138,7 @@ class World {
           this.ways.add(`${kind} ${port}`);
           return this.fault;
         },
+        blocksUdp: async () => this.blockingChain,
         close: () => undefined,
       },
       connects: async ({ name }) => {
@@ -307,6 +309,23 @@ suite('without IP forwarding', () => {
     world.controller.receiveClients(frontend.address);
 
     assert.deepEqual(world.bypassesEnded.slice(-2), ['after 1 redirects', frontend.address]);
+  });
+
+  test('a firewall that drops the UDP clients of the proxy is a fault while it lasts', async () => {
+    const frontend = { ...ASKED, protocol: 'udp' } as const;
+    const world = new World();
+    world.forwards = false;
+    await world.begin(frontend);
+    await world.report(frontend);
+    const fault = async (chain: string | null): Promise<string | undefined> => {
+      world.blockingChain = chain;
+      await world.clock.advance(6_000);
+      await world.report(frontend);
+      return world.controller.view()[0]?.dataPathTrouble;
+    };
+
+    assert.match((await fault('inet fw input')) ?? '', /inet fw input drops all clients: open/);
+    assert.equal(await fault(null), undefined);
   });
 
   test('IPVS serves direct backends, and skips the self-test, which needs NAT', async () => {
