@@ -12,7 +12,7 @@
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 
 /** How long a VIP counts as recently held. That covers an election, or the restart of an agent. */
-const RECENT_MS: Millis = 60_000;
+export const RECENT_MS: Millis = 60_000;
 /** The rate of ARP packets is limited, so a member learns less often that each of many is held. */
 const RECENT_PER_VIP_MS: Millis = 400;
 const MAX_RECENT_MS: Millis = 300_000;
