@@ -41,6 +41,8 @@ export const LATE_REPLY_MS: Millis = 1_000;
  * therefore adds nothing by itself.
  */
 export class Silence {
+  /** Set by the caller if the host is to be gone as soon as it is suspect. */
+  hasShortGrace = false;
   #firstAt: Millis | null = null;
   #lastAt: Millis = 0;
   #graceFrom: Millis | null = null;
@@ -98,7 +100,7 @@ export class Silence {
     return this.isGone(SUSPECT_MS);
   }
 
-  isGone(graceMs = SILENCE_GRACE_MS - this.#headStartMs): boolean {
+  isGone(graceMs = this.#graceMs): boolean {
     return this.#wasCutOff ? this.hasLasted(STALL_MS + graceMs) : this.hasLastedAlone(graceMs);
   }
 
@@ -108,6 +110,10 @@ export class Silence {
   }
 
   isLost(): boolean {
-    return this.hasLastedAlone(SILENCE_GRACE_MS - this.#headStartMs + LATE_REPLY_MS);
+    return this.hasLastedAlone(this.#graceMs + LATE_REPLY_MS);
+  }
+
+  get #graceMs(): Millis {
+    return this.hasShortGrace ? SUSPECT_MS : SILENCE_GRACE_MS - this.#headStartMs;
   }
 }

@@ -87,6 +87,8 @@ export class MemberProbes {
   #greetedAt = NEVER;
   /** When any member or gateway last answered, which shows that this host's own link works. */
   #contactAt = NEVER;
+  /** Set when a member answers a request after missing a ping. Cleared by any reply to a ping. */
+  #lacksPings = false;
 
   constructor(deps: MemberProbesDeps, peers: Peers) {
     this.#deps = deps;
@@ -230,6 +232,7 @@ export class MemberProbes {
       if (mac === undefined || !peer.member.macs.includes(mac)) return false;
       this.hear(peer, mac);
       Object.assign(peer, { answers: 'ping', nextRequestAt: NEVER });
+      this.#lacksPings = false;
       return true;
     };
     const answers = await this.#echo(targets, false, (_, mac) => {
@@ -262,6 +265,7 @@ export class MemberProbes {
       if (mac === undefined) this.#miss(peer);
       else {
         this.hear(peer, mac);
+        this.#lacksPings ||= urgency !== 'claim' && peer.answers !== 'ping';
         peer.answers = 'request';
       }
       if (mac !== undefined || peer.isSilent(SILENT_MS)) peer.nextRequestAt = nextRequestAt;
@@ -281,6 +285,9 @@ export class MemberProbes {
 
   #miss(peer: Peer): void {
     const now = this.#deps.clock.now();
+    // Without pings, the full grace would end only after a waiting client's retransmission. Its
+    // requests would also use up the link's ARP budget for longer, and so delay other failovers.
+    peer.silence.hasShortGrace = this.#lacksPings && peer.answers !== 'ping';
     peer.miss(now, this.#mayBeStalled(LATE_REPLY_MS), () => this.#areAllSilent());
   }
 

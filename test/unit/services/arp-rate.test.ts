@@ -97,7 +97,7 @@ for (const size of [4, 20]) {
       const adoptedMs = await segment.until(() => allHeld(segment));
       t.diagnostic(`adopted after ${adoptedMs} ms`);
       assert.ok(adoptedMs <= (passesPings ? 800 : 3_000), `${adoptedMs} ms`);
-      await segment.run(7_000);
+      await segment.run(4_000);
       assert.deepEqual(first?.agent?.held(), cluster.vipsOf(defined(first, 'a host')));
       cluster.kill(defined(second, 'a host'));
       await segment.run(5_000);
