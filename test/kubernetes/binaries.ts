@@ -1,14 +1,21 @@
 /** The pinned Kubernetes and Helm versions, and where `packaging/setup.sh kubernetes` puts them. */
+import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 export const newestKubernetes = 'v1.34.3';
 /** What the area `versions` runs. The lab's kubeadm configuration needs 1.31 or later. */
 export const olderKubernetes = { services: 'v1.29.4', kubeadm: 'v1.31.4' } as const;
-/** What all labs use. `KUBERNETES_VERSION=v1.32.3` selects another, also in the setup. */
+/** `KUBERNETES=DIR` names a directory from which the setup copies the programs. */
+export const givenDirectory = process.env.KUBERNETES ? resolve(process.env.KUBERNETES) : undefined;
+/**
+ * What all labs use. `KUBERNETES_VERSION=v1.32.3` selects another, also in the setup, and so does
+ * the version of the programs in {@link givenDirectory}.
+ */
 export const kubernetesVersion =
-  process.env.KUBERNETES_VERSION?.replace(/^v?/, 'v') ?? newestKubernetes;
+  process.env.KUBERNETES_VERSION?.replace(/^v?/, 'v') ??
+  (givenDirectory === undefined ? newestKubernetes : versionIn(givenDirectory));
 export const kubernetesMinor = Number(kubernetesVersion.split('.')[1]);
 /** Most tests run `helm`. The manual's installations are also tested with `helm3`. */
 export const helmVersions = { helm: 'v4.2.0', helm3: 'v3.19.0' } as const;
@@ -25,6 +32,12 @@ export const kubernetesPrograms = [
 ] as const;
 
 export type Program = (typeof kubernetesPrograms)[number] | 'etcd' | Helm;
+
+function versionIn(directory: string): string {
+  const kubeadm = join(directory, 'kubeadm');
+  if (!existsSync(kubeadm)) throw new Error(`KUBERNETES=${directory} lacks kubeadm`);
+  return execFileSync(kubeadm, ['version', '-o', 'short'], { encoding: 'utf8' }).trim();
+}
 
 export function isHelm(program: Program): program is Helm {
   return program in helmVersions;

@@ -3,6 +3,7 @@
  * on PATH, then conda-forge if micromamba is installed, then the official release. Arguments
  * select programs.
  *
+ *   KUBERNETES=DIR             copy Kubernetes from this directory, and etcd if it is there
  *   KUBERNETES_RELEASE_URL=…   download from this mirror of the official releases
  *   HELM_RELEASE_URL=…         the same for Helm
  */
@@ -11,6 +12,7 @@ import { join } from 'node:path';
 import {
   binaryDirectory,
   cachePath,
+  givenDirectory,
   isHelm,
   kubernetesPrograms,
   type Program,
@@ -28,6 +30,11 @@ import {
 const { PATH: searchPath = '', KUBERNETES_RELEASE_URL, HELM_RELEASE_URL } = process.env;
 
 async function obtain(program: Program, scratch: string): Promise<string> {
+  if (givenDirectory !== undefined && !isHelm(program)) {
+    const given = join(givenDirectory, program);
+    if (program === 'etcd' ? existsSync(given) : await fromPath(program, givenDirectory))
+      return given;
+  }
   const installed = await fromPath(program, searchPath);
   if (installed !== null) return installed;
   if (program === 'etcd') return etcdFromDebian(scratch);
