@@ -13,7 +13,7 @@ runner := $(node) test/runner/main.ts $(if $(RECORD),--record) $(if $(LANES),--l
 .PHONY: help format docs site ok test test-packages test-vm sim mutants fuzz conformance unit-file lab soak campaign scenarios demo pictures build install uninstall \
   bench bench-failover bench-idle bench-idle-services bench-stability bench-proposals bench-lb bench-relay bench-restart bench-ipvs bench-storage cleanup setup \
   release release-tools publish audit \
-  packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm test-cilium bench-cilium demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
+  packages image tools root kubernetes test-all test-extra test-kubernetes test-kubernetes-vm test-cilium test-k3s bench-cilium demo-kubernetes bench-kubernetes bench-services bench-spread bench-service-probe bench-bgp bench-large-spec
 
 help:
 	@echo 'Try it:'
@@ -37,6 +37,7 @@ help:
 	@echo '  make test-kubernetes      the kubeadm recipe and fault scenarios on a real cluster (root)'
 	@echo '  make test-kubernetes-vm   that cluster on cgroup v2, in QEMU; takes 10 GB and half an hour (root)'
 	@echo '  make test-cilium          upgrades, power loss and migration on the real Cilium; CILIUM=DIR (root)'
+	@echo '  make test-k3s             the k3s recipe on the real k3s; K3S=DIR (root)'
 	@echo '  make test-packages        the packages on freshly booted Debian hosts (root)'
 	@echo '  make test-vm              tests that need another kernel or clock, in QEMU (root)'
 	@echo '  make scenarios            generated scenarios, checking clients against status; SEEDS=20, SEED=17 (root)'
@@ -127,6 +128,9 @@ test-kubernetes-vm: kubernetes build
 
 test-cilium: kubernetes build
 	@$(node) --test --test-reporter=spec $(if $(ONLY),--test-name-pattern='$(ONLY)') test/cilium/main.ts
+
+test-k3s: kubernetes build
+	@$(node) --test --test-reporter=spec $(if $(ONLY),--test-name-pattern='$(ONLY)') test/k3s/main.ts
 
 packages: build
 	@packaging/setup.sh packaging

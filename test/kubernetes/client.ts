@@ -15,8 +15,9 @@ export type Credentials = Pick<ClientConfig, 'caFile' | 'tokenFile'>;
 /** Creates a service account that may read ConfigMaps. */
 export async function createReader(
   cluster: Pick<KubernetesCluster, 'lab' | 'kubectl'> & {
-    readonly controlPlane: readonly KubernetesNode[];
+    readonly controlPlane: readonly Pick<KubernetesNode, 'system'>[];
   },
+  caOnNode = '/etc/kubernetes/pki/ca.crt',
 ): Promise<Credentials> {
   const caFile = join(cluster.lab.directory, 'ca.crt');
   const tokenFile = join(cluster.lab.directory, 'reader.token');
@@ -26,7 +27,7 @@ export async function createReader(
   await create('rolebinding reader --role reader --serviceaccount default:reader');
   writeFileSync(tokenFile, await create('token reader --duration 24h'), { mode: 0o600 });
   const { system } = defined(cluster.controlPlane[0], 'a control-plane node');
-  writeFileSync(caFile, await system.sh('cat /etc/kubernetes/pki/ca.crt'));
+  writeFileSync(caFile, await system.must(['cat', caOnNode]));
   return { caFile, tokenFile };
 }
 

@@ -57,6 +57,16 @@ const kubeletSysctls = {
   'vm/panic_on_oom': 0,
 };
 
+/** What a kubelet needs after each boot, because the machine's kernel is not the node's own. */
+export const kubeletPreparation: readonly string[] = [
+  ...Object.entries(kubeletSysctls).map(
+    ([name, value]) =>
+      `file=$(mktemp -p /run); echo ${value} >$file; mount --bind $file /proc/sys/${name}`,
+  ),
+  // A second null device. With a symlink, ProtectKernelLogs= would hide /dev/null from units.
+  'mknod /dev/kmsg c 1 3',
+];
+
 interface RuntimeSpec {
   readonly process: { rlimits: unknown[] };
   readonly mounts: unknown[];
@@ -234,12 +244,7 @@ export class KubernetesNode {
     await this.#script([
       `iptables -t nat -A POSTROUTING -s ${podNetwork} ! -d ${podNetwork} -j MASQUERADE`,
       addFirewallShapes,
-      ...Object.entries(kubeletSysctls).map(
-        ([name, value]) =>
-          `file=$(mktemp -p /run); echo ${value} >$file; mount --bind $file /proc/sys/${name}`,
-      ),
-      // A second null device. With a symlink, ProtectKernelLogs= would hide /dev/null from units.
-      'mknod /dev/kmsg c 1 3',
+      ...kubeletPreparation,
       ...this.#bootCommands,
     ]);
   }

@@ -58,7 +58,7 @@ export function kubeadmConfig(controlPlaneEndpoint?: string, clusterSettings: ob
 }
 
 /** The page shows the second host and asks the reader to do the same on the third. */
-function withThirdHost(lines: readonly TypedLine[]): readonly TypedLine[] {
+export function withThirdHost(lines: readonly TypedLine[]): readonly TypedLine[] {
   return lines.flatMap((typed) =>
     typed.host === 'node2' ? [typed, { ...typed, host: 'node3' }] : [typed],
   );

@@ -1,0 +1,70 @@
+/**
+ * `make test-k3s K3S=DIR`: Holdfast on the real k3s. Each group of tests has a cluster of its own,
+ * which the first selected test of the group builds.
+ */
+import { after, describe, test } from 'node:test';
+import { K3sCluster, type Shape } from './cluster.ts';
+import { addSpeakersElsewhere, followDrainAdvice, installWithEtcdOnly } from './etcd-only.ts';
+import { followRecipe } from './installation.ts';
+import { restartServer } from './operations.ts';
+import { noticeWithoutNodes } from './service-lb.ts';
+import { checkWithStoppedAgent, startWithoutVip, uninstallServer } from './worker.ts';
+
+/** Returns its figures. */
+type Scenario = (cluster: K3sCluster) => Promise<string | undefined>;
+
+function group(
+  name: string,
+  { install, ...shape }: Shape & { readonly install?: Scenario },
+  scenarios: Readonly<Record<string, Scenario>>,
+): void {
+  describe(name, () => {
+    let cluster: K3sCluster | undefined;
+    let installing: Promise<unknown> | undefined;
+    after(() => cluster?.[Symbol.asyncDispose]());
+    for (const [title, run] of Object.entries(scenarios)) {
+      test(title, async (t) => {
+        cluster ??= await K3sCluster.boot(shape);
+        try {
+          installing ??= install?.(cluster);
+          await installing;
+          for (const line of (await run(cluster))?.split('\n') ?? []) t.diagnostic(line);
+        } catch (error) {
+          // The reporter prints errors only at the end, which an interrupted run does not reach.
+          t.diagnostic(`${error}\n${await cluster.diagnostics()}`);
+          throw error;
+        }
+      });
+    }
+  });
+}
+
+group(
+  'three servers',
+  { servers: 3, hasWorker: true, install: followRecipe },
+  {
+    "a restart of the holder's k3s costs a Service no connection": restartServer,
+  },
+);
+group(
+  'one server',
+  { servers: 1, hasWorker: true, install: followRecipe },
+  {
+    'service check names the node whose k3s-agent is stopped': checkWithStoppedAgent,
+    'with the local proxy, k3s-agent starts while the VIP is down': startWithoutVip,
+    "k3s-uninstall.sh leaves Holdfast's CA key": uninstallServer,
+  },
+);
+group(
+  'no agent on the server',
+  { servers: 1 },
+  { 'connect --pool stops while ServiceLB is on, and only then': noticeWithoutNodes },
+);
+group(
+  'an etcd-only voter',
+  { servers: 2, hasWorker: true, install: installWithEtcdOnly },
+  {
+    'status names the cause, and its remedy works': followDrainAdvice,
+    'add-speakers puts no pod beside it': addSpeakersElsewhere,
+  },
+);

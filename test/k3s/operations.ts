@@ -1,0 +1,66 @@
+/** Work on the recipe's cluster, with clients of the API and a Service. */
+import assert from 'node:assert/strict';
+import { assertNoHarm } from '../cilium/planned-work.ts';
+import { ApiClient, type Credentials, createReader, failures } from '../kubernetes/client.ts';
+import { harm } from '../kubernetes/service-traffic.ts';
+import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
+import type { K3sCluster } from './cluster.ts';
+import type { K3sNode } from './node.ts';
+
+const serviceVip = '10.77.0.200';
+const readers = new WeakMap<K3sCluster, Credentials>();
+
+async function startApiClient(cluster: K3sCluster): Promise<ApiClient> {
+  const { lab, servers: controlPlane } = cluster;
+  const reader =
+    readers.get(cluster) ??
+    (await createReader(
+      { lab, controlPlane, kubectl: (...words) => cluster.kubectl(...words) },
+      '/var/lib/rancher/k3s/server/tls/server-ca.crt',
+    ));
+  readers.set(cluster, reader);
+  return ApiClient.start(lab, reader);
+}
+
+/** Resolves when both kinds of client are served. */
+type Served = () => Promise<void>;
+
+/**
+ * Does the work while clients run. Afterward they must be served, and no VIP may have had two
+ * holders. Returns what the clients saw.
+ *
+ * @param spared the clients that must not notice the work at all
+ */
+async function underTraffic(
+  cluster: K3sCluster,
+  spared: readonly ('api' | 'service')[],
+  work: (holder: K3sNode, served: Served) => Promise<unknown>,
+): Promise<string> {
+  const holder = await cluster.untilHealthy();
+  const vips = [cluster.lab.vip, serviceVip];
+  const observer = await Observer.start(cluster.lab, vips, 50);
+  await using api = await startApiClient(cluster);
+  await using lan = await cluster.traffic([serviceVip]);
+  const served: Served = async () => {
+    await Promise.all([api.served(), lan.served()]);
+  };
+  await served();
+  await work(holder, served);
+  await cluster.untilHealthy();
+  await served();
+  for (const vip of vips) assertNeverTwo(await observer.report(vip));
+  await observer.stop();
+
+  const { samples } = await api.finish();
+  if (spared.includes('api')) assert.deepEqual(failures(samples), {});
+  const service = spared.includes('service')
+    ? await assertNoHarm({ lan }, [serviceVip])
+    : JSON.stringify(harm(await lan.report(serviceVip)));
+  const failed = JSON.stringify(failures(samples));
+  return `API: ${samples.length} requests, ${failed}\nService: ${service}`;
+}
+
+/** The API server ends with k3s, and so do the requests that it is serving. */
+export function restartServer(cluster: K3sCluster): Promise<string> {
+  return underTraffic(cluster, ['service'], (holder) => holder.sh('systemctl restart k3s'));
+}
