@@ -20,6 +20,8 @@ const kubeadmTags = [
   pauseImage,
   // What kubeadm pulls before 1.34.
   `${imageRepository}/pause:3.10`,
+  // What it pulls since 1.36.
+  `${imageRepository}/pause:3.10.2`,
   `${imageRepository}/etcd:${etcdTag}`,
   ...kubernetesPrograms
     .filter((name) => name.startsWith('kube-'))
