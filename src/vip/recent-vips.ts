@@ -65,6 +65,10 @@ export class RecentVips {
   /** By VIP, when it was last known to be the cluster's. */
   readonly #notedAt = new Map<string, Moment & { readonly isObserved?: boolean }>();
   #timer: Timer | null = null;
+  /** When the pending save was scheduled, by the wall clock. */
+  #scheduledWallMs: Millis = 0;
+  /** When {@link confirmed} found the wall clock far past the pending save. */
+  #steppedAt: Millis | null = null;
 
   constructor(deps: RecentVipsDeps, vipCount: () => number) {
     this.#deps = deps;
@@ -90,6 +94,18 @@ export class RecentVips {
     this.#notedAt.set(address, { ...momentOf(clock), isObserved: !holds(address) });
   }
 
+  /**
+   * A quorum has acknowledged the heartbeat sent at `sentAt`. A forward step of the wall clock looks
+   * like a suspension, and makes the times of the held VIPs seem old. If a later heartbeat is
+   * acknowledged, this host is still the holder, so it renews those times at once.
+   */
+  confirmed(sentAt: Millis): void {
+    const { clock } = this.#deps;
+    if (this.#timer === null || clock.wallNow() - this.#scheduledWallMs < 2 * SAVE_EVERY_MS) return;
+    this.#steppedAt ??= clock.now();
+    if (sentAt > this.#steppedAt) this.#saveAfter(0);
+  }
+
   stop(): void {
     this.#timer?.cancel();
   }
@@ -97,6 +113,8 @@ export class RecentVips {
   #saveAfter(delayMs: Millis): void {
     const { clock } = this.#deps;
     const dueAt = clock.now() + delayMs;
+    this.#scheduledWallMs = clock.wallNow();
+    this.#steppedAt = null;
     this.#timer?.cancel();
     this.#timer = clock.after(delayMs, () => this.#save(clock.now() - dueAt > SAVE_EVERY_MS));
   }

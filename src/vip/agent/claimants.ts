@@ -103,6 +103,7 @@ export class Claimants {
 
   /** A quorum has acknowledged the heartbeat that this host sent at `sentAt`. */
   confirmed(sentAt: Millis): void {
+    this.recent.confirmed(sentAt);
     // Raft is in the middle of a step when it calls this. Settling a conflict can make this host
     // give up its leadership, which calls back into Raft, so that is left to a timer.
     if (sentAt > 0 && this.#conflicts.awaitsQuorum)

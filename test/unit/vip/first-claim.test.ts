@@ -255,6 +255,32 @@ for (const [after, stalledMs, held] of [
   });
 }
 
+for (const [after, isAcknowledged, held] of [
+  ['a forward step of the clock', true, [API]],
+  ['a suspension', false, []],
+] as const) {
+  test(`a holder that loses its lease just after ${after} claims ${held.length} VIPs again`, async () => {
+    const clock = new SteppedClock();
+    const n1 = member([vip(API)], clock);
+    n1.wins();
+    await n1.passSeconds(15);
+    n1.printer.add(API);
+    const sentBefore = clock.now();
+    clock.steppedMs = 2 * MINUTE_MS;
+    for (let heartbeats = 0; heartbeats < 3; heartbeats++) {
+      await n1.pass(50);
+      // After a suspension, only the replies to earlier heartbeats can still arrive.
+      n1.local.confirmed(isAcknowledged ? clock.now() : sentBefore);
+    }
+    await n1.pass(50);
+    n1.loses();
+
+    n1.wins();
+    await n1.pass();
+    assert.deepEqual(n1.held(), held);
+  });
+}
+
 test('a step of the clock does not cost a holder its VIP, nor a later restart', async () => {
   const [clock, disk] = [new SteppedClock(), { text: '' }];
   const killed = member([vip(API)], clock, disk);
