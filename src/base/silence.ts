@@ -49,6 +49,8 @@ export class Silence {
   #wasCutOff = false;
   /** The part of a presumed silence that shortens the grace, but makes no host suspect. */
   #headStartMs: Millis = 0;
+  /** The other part. A short grace leaves no room for a guess, and so excludes it. */
+  #backdatedMs: Millis = 0;
 
   /**
    * Records a probe that the host has not answered.
@@ -62,7 +64,7 @@ export class Silence {
     // does not count, because it may have been sent while the stall still lasted.
     this.#graceFrom = isCutOff || this.#wasCutOff ? null : (this.#graceFrom ?? sentAt);
     this.#wasCutOff = isCutOff;
-    if (isCutOff) this.#headStartMs = 0;
+    if (isCutOff) this.#headStartMs = this.#backdatedMs = 0;
   }
 
   /**
@@ -73,6 +75,7 @@ export class Silence {
   presume(now: Millis, forMs: Millis): void {
     const since = now - Math.min(forMs, SUSPECT_MS - LATE_REPLY_MS);
     this.#firstAt = Math.min(this.#firstAt ?? since, since);
+    this.#backdatedMs += Math.max(0, (this.#graceFrom ?? now) - since);
     this.#graceFrom = Math.min(this.#graceFrom ?? since, since);
     const presumedFrom = now - Math.min(forMs, SILENCE_GRACE_MS - LATE_REPLY_MS);
     this.#headStartMs = Math.max(0, this.#graceFrom - presumedFrom);
@@ -84,7 +87,7 @@ export class Silence {
     this.#firstAt = null;
     this.#graceFrom = null;
     this.#wasCutOff = false;
-    this.#headStartMs = 0;
+    this.#headStartMs = this.#backdatedMs = 0;
   }
 
   hasLasted(forMs: Millis): boolean {
@@ -114,6 +117,7 @@ export class Silence {
   }
 
   get #graceMs(): Millis {
-    return this.hasShortGrace ? SUSPECT_MS : SILENCE_GRACE_MS - this.#headStartMs;
+    if (this.hasShortGrace) return SUSPECT_MS + this.#backdatedMs;
+    return SILENCE_GRACE_MS - this.#headStartMs;
   }
 }

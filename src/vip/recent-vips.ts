@@ -95,8 +95,8 @@ export class RecentVips {
   }
 
   /**
-   * A quorum has acknowledged the heartbeat sent at `sentAt`. A forward step of the wall clock looks
-   * like a suspension, and makes the times of the held VIPs seem old. If a later heartbeat is
+   * A quorum has acknowledged the heartbeat sent at `sentAt`. A forward step of the wall clock
+   * looks like a suspension, and makes the times of the held VIPs seem old. If a later heartbeat is
    * acknowledged, this host is still the holder, so it renews those times at once.
    */
   confirmed(sentAt: Millis): void {

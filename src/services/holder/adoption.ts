@@ -14,7 +14,7 @@
 import type { Clock, Millis } from '../../base/clock.ts';
 import { parseIp } from '../../base/ip.ts';
 import { gatewaysOf } from '../../cluster/spec/pool-gateway.ts';
-import type { Allocation } from '../../cluster/state/services.ts';
+import { type Allocation, noServices } from '../../cluster/state/services.ts';
 import { recordedStates, STRICTNESS, treatment } from '../../cluster/state/serving.ts';
 import { type ClusterState, memberById } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -29,6 +29,8 @@ const WAIT_MS: Millis = 100;
 const VIPS_PER_ROUND = 128;
 /** A VIP is adopted after this many unanswered ARP or NDP probes. */
 const PROBES = 2;
+/** The two rounds in which those probes are sent. */
+const SHORTEST_ADOPTION_MS: Millis = 500;
 /** This host waits this many rounds for each live host that is ahead of it in the order. */
 const ROUNDS_PER_RANK = 2;
 /**
@@ -181,7 +183,20 @@ export class Adoption {
       (claim) => this.#hearAnnouncement(claim),
     );
     if (!this.#isProbing) void this.#probe(rest, state);
+    for (const it of orphans) if (it.watch.holder === null) this.#presumeSilent(it, state);
     return orphans.map(({ address }) => address);
+  }
+
+  /**
+   * For a VIP that has not answered since this host's grant ran out. If its owner's kernel is
+   * silent too, the owner has probably failed together with the quorum.
+   */
+  #presumeSilent({ address, link }: Candidate, state: ClusterState): void {
+    const { assignments, grantMs } = state.services ?? noServices;
+    const owner = memberById(state, assignments.get(address)?.owner ?? '');
+    const members = this.#deps.membersOn(link);
+    if (owner !== undefined && members.macOf(owner.id, 0) === null)
+      members.presumeSilent([owner], grantMs + SHORTEST_ADOPTION_MS);
   }
 
   /** The MAC that answers for a VIP; null if the VIP is silent, or is not being watched. */

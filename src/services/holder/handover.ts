@@ -19,6 +19,7 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices } from '../../base/slices.ts';
+import { KUBELET_PORT } from '../../base/tcp-probe.ts';
 import {
   type FormerOwner,
   isFailover,
@@ -27,14 +28,12 @@ import {
 } from '../../cluster/state/former-owners.ts';
 import { pathBetween } from '../../cluster/state/link-test.ts';
 import { votes } from '../../cluster/state/roles.ts';
-import { noServices } from '../../cluster/state/services.ts';
 import {
   type ClusterState,
   emptyState,
   type Member,
   memberById,
 } from '../../cluster/state/state.ts';
-import { autoSteps } from '../../cluster/timing/timing.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
 import type { HandoverTable } from '../../vip/responder.ts';
@@ -49,10 +48,6 @@ const PROBE_EVERY_MS: Millis = 500;
 const PROBE_SILENT_MS: Millis = 200;
 /** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
-/** The longest time between two heartbeats, in any timing profile. */
-const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
-/** Before a host adopts a VIP, it probes the VIP for two rounds (adoption.ts). */
-const SHORTEST_ADOPTION_MS: Millis = 500;
 /**
  * A new holder waits at most this long for its table, and then claims the VIP for the sake of new
  * connections. The older ones pause until the table is complete.
@@ -219,15 +214,9 @@ export class ConnectionHandover {
    * host puts itself ahead of the owner in the ring, and forwards the owner's connections.
    */
   adopt(address: string): void {
-    const { clock, selfId } = this.#deps;
-    const { assignments, grantMs } = this.#state.services ?? noServices;
-    const owner = assignments.get(address)?.owner ?? '';
-    if (owner === selfId) return;
-    // If the owner is the only voter, its silence began before this host's grant ran out.
-    const silence = this.#membersOn(this.#linkOf(address)?.name ?? '')?.silenceOf(owner);
-    if (this.#isSoleVoter(owner) && silence?.hasLasted(0))
-      silence.presume(clock.now(), grantMs - LONGEST_HEARTBEAT_MS + SHORTEST_ADOPTION_MS);
-    this.#addUnrecorded(address, selfId);
+    const { selfId } = this.#deps;
+    const owner = this.#state.services?.assignments.get(address)?.owner;
+    if (owner !== selfId) this.#addUnrecorded(address, selfId);
   }
 
   #addUnrecorded(address: string, id: NodeId): void {
@@ -455,20 +444,14 @@ export class ConnectionHandover {
     this.#isProbing = true;
     this.#timer?.cancel();
     this.#timer = null;
-    // Work out how long a member must already have been silent if the leader has just taken its VIP
-    // away. The leader does so one grant length after the member last acknowledged a heartbeat. The
-    // member may have lived for up to one more heartbeat interval, so that is subtracted.
-    const silentMs = (this.#state.services?.grantMs ?? 0) - LONGEST_HEARTBEAT_MS;
     for (const [name, rings] of Map.groupBy(this.#rings.values(), ({ link }) => link.name)) {
       const table = this.#membersOn(name);
       if (table === undefined) continue;
       const ids = new Set(rings.flatMap(({ others }) => others));
       const members = this.#state.members.filter(({ id }) => ids.has(id));
       const unknown = members.filter(({ id }) => table.macOf(id) === undefined);
-      table.presumeSilent(
-        unknown.filter(({ id }) => this.#hasJustFailed(id)),
-        silentMs,
-      );
+      const failed = unknown.filter(({ id }) => this.#hasJustFailed(id));
+      table.presumeSilent(failed, this.#state.services?.grantMs ?? 0);
       if (members.some(({ id }) => table.macOf(id, 0) === null)) {
         await table.probes.ruleOutStall(
           this.#state.members.filter(({ id }) => id !== this.#deps.selfId),
@@ -516,17 +499,20 @@ export class ConnectionHandover {
 
   #hasHappened(event: FormerEvent, id: NodeId, table: LinkMembers): boolean {
     const silence = table.silenceOf(id);
+    if (event === 'suspect') return silence?.isSuspect() === true;
     if (event === 'down') return silence?.mayHaveRebooted() === true;
     if (event === 'lost') return silence?.isLost() === true;
     if (event === 'expired') return silence?.hasLastedAlone(ABANDON_AFTER_MS) === true;
-    if (event === 'resumed') return table.agentPortOf(id) === 'open';
-    if (event === 'rebooted') return table.agentPortOf(id) === 'closed';
-    const lacksLeader = this.#isSoleVoter(id) && this.#deps.isCutOff?.() === true;
-    return lacksLeader && table.isHung(id, ABANDON_AFTER_MS);
-  }
-
-  #isSoleVoter(id: NodeId): boolean {
-    return this.#state.members.filter(votes).every((it) => it.id === id);
+    if (event === 'hung') {
+      const isSoleVoter = this.#state.members.filter(votes).every((it) => it.id === id);
+      return isSoleVoter && this.#deps.isCutOff?.() === true && table.isHung(id, ABANDON_AFTER_MS);
+    }
+    const agent = table.answerOf(id);
+    if (event === 'resumed') return agent === 'accepts';
+    if (event === 'rebooted') return agent !== null && agent !== 'accepts';
+    const answers = [agent, table.answerOf(id, KUBELET_PORT)];
+    if (event === 'booting') return answers.every((it) => it === 'refuses');
+    return answers.some((it) => it !== null && it !== 'refuses');
   }
 
   #membersOn(name: string): LinkMembers | undefined {

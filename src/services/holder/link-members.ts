@@ -11,6 +11,7 @@ import { AGENT_ABSENCE_MS, type Silence } from '../../base/silence.ts';
 import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
+import { autoSteps } from '../../cluster/timing/timing.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
@@ -20,6 +21,8 @@ import { NEVER, Peer, SILENT_MS, SKIP_MS } from './peer.ts';
 
 /** How long the port of an agent without beacons is probed before its host is taken to hang. */
 const HANG_PROBES_MS: Millis = 4_000;
+/** The longest time between two heartbeats, in any timing profile. */
+const LONGEST_HEARTBEAT_MS: Millis = autoSteps.wan.idleIntervalMs ?? 0;
 
 type PortProbe = (address: string, port: number) => Promise<ProgramAnswer>;
 
@@ -101,24 +104,27 @@ export class LinkMembers {
   }
 
   /**
-   * Whether the agent's port is open on a member that answers again after a silence. The first call
-   * after the silence starts the test.
+   * How a TCP port answers on a member that is back after a silence, or null until that is known.
+   * The first call after the silence starts the test.
+   *
+   * @param port by default, the agent's
    */
-  agentPortOf(id: NodeId): Peer['agentPort'] {
+  answerOf(id: NodeId, port?: number): ProgramAnswer | null {
     const peer = this.#recent(id);
-    if (peer === undefined || peer.isSilent(0)) return 'untested';
-    if (peer.agentPort === 'untested') void this.#testAgentPort(peer);
-    return peer.agentPort;
+    if (peer === undefined || peer.isSilent(0)) return null;
+    port ??= portOf(peer.member.address);
+    if (!peer.ports.has(port)) void this.#testPort(peer, port);
+    return peer.ports.get(port) ?? null;
   }
 
-  async #testAgentPort(peer: Peer): Promise<void> {
+  async #testPort(peer: Peer, port: number): Promise<void> {
     const probe = (): Promise<ProgramAnswer> | undefined =>
-      this.#deps.probePort?.(this.probes.ipOf(peer), portOf(peer.member.address));
-    peer.agentPort = 'testing';
+      this.#deps.probePort?.(this.probes.ipOf(peer), port);
+    peer.ports.set(port, null);
     let answer = await probe();
     // Just after a silence, the kernel can need a second to resolve the member's address again.
     if (answer === 'silent') answer = await probe();
-    peer.agentPort = answer === 'accepts' ? 'open' : 'closed';
+    peer.ports.set(port, answer ?? 'silent');
   }
 
   /**
@@ -222,13 +228,15 @@ export class LinkMembers {
   }
 
   /**
-   * Counts these members as silent for the past `forMs`. Call this when the leader has just taken
-   * their VIPs away for missed heartbeats. The grace for a member's connections should include the
-   * silence that the leader has already seen. An answer to the next probe still ends the silence.
+   * Call when a grant has run out because these members were silent. The grace for a member's
+   * connections should include that silence. An answer to the next probe still ends the silence.
+   *
+   * @param sinceRenewalMs how long ago the grant was last renewed. The member may have lived for up
+   *   to one more heartbeat interval, so that is subtracted.
    */
-  presumeSilent(members: readonly Member[], forMs: Millis): void {
+  presumeSilent(members: readonly Member[], sinceRenewalMs: Millis): void {
     for (const { silence } of this.#peersOf(members))
-      silence.presume(this.#deps.clock.now(), forMs);
+      silence.presume(this.#deps.clock.now(), sinceRenewalMs - LONGEST_HEARTBEAT_MS);
   }
 
   /**

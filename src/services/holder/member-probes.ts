@@ -128,10 +128,11 @@ export class MemberProbes {
     const needsRequest = (peer: Peer): boolean => {
       if (peer === greeted) return peer.answers === null;
       const before = stageOf(peer);
-      // A missed ping counts as silence if the member usually answers pings. It also counts if the
-      // member has never been heard, because the requests alone are too far apart to time a
-      // silence.
-      if (peer.answers === 'ping' || peer.mac === null) this.#miss(peer);
+      // A missed ping counts as silence if the member usually answers pings. The requests alone are
+      // too far apart to time a silence. So it also counts if the member has never been heard, or
+      // has missed a request on a link that may carry pings.
+      const continuesSilence = peer.mac === null || (peer.isSilent(0) && !this.#lacksPings);
+      if (peer.answers === 'ping' || continuesSilence) this.#miss(peer);
       // If this missed ping has just made the silence long enough for the member's connections to
       // be given up, the member gets a last chance to answer an ARP or NDP request.
       if (stageOf(peer) > before) return true;
@@ -268,7 +269,9 @@ export class MemberProbes {
         this.#lacksPings ||= urgency !== 'claim' && peer.answers !== 'ping';
         peer.answers = 'request';
       }
-      if (mac !== undefined || peer.isSilent(SILENT_MS)) peer.nextRequestAt = nextRequestAt;
+      // After a first contact, it is still unknown whether the member answers pings.
+      const isSettled = mac === undefined ? peer.isSilent(SILENT_MS) : urgency !== 'claim';
+      if (isSettled) peer.nextRequestAt = nextRequestAt;
       else peer.nextRequestAt = clock.now();
     }
   }

@@ -11,6 +11,7 @@
  */
 import type { Millis } from '../../base/clock.ts';
 import { LATE_REPLY_MS, Silence, SUSPECT_MS } from '../../base/silence.ts';
+import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import type { SpreadPeer } from '../../vip/responder.ts';
 import type { HangWatch } from './hang-watch.ts';
@@ -84,8 +85,8 @@ export class Peer {
    * time has its own watch, so that one caller's probes do not shorten another caller's wait.
    */
   readonly hangs = new Map<Millis, HangWatch>();
-  /** Whether the agent's port has been open since the last unanswered probe. */
-  agentPort: 'untested' | 'testing' | 'open' | 'closed' = 'untested';
+  /** How the member's TCP ports have answered since its last silence. Null during a test. */
+  readonly ports = new Map<number, ProgramAnswer | null>();
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
   /** When the member last gave any sign of life. */
@@ -151,7 +152,7 @@ export class Peer {
    */
   miss(now: Millis, mayBeStalled: boolean, areAllSilent: () => boolean): void {
     this.mac ??= null;
-    this.agentPort = 'untested';
+    this.ports.clear();
     this.silence.miss(now, mayBeStalled);
     const endedTogether = this.beaconAt > this.heardAt - LATE_REPLY_MS;
     if (this.silence.mayHaveRebooted() && endedTogether) this.#apply('down');

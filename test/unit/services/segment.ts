@@ -20,6 +20,7 @@ import { FakeClock, FakeKernel } from '../../conformance/fakes.ts';
 
 const STEP_MS: Millis = 5;
 const GATEWAY = '10.0.0.1';
+const AGENT_PORT = 7443;
 
 export class SegmentHost {
   readonly id: string;
@@ -33,6 +34,8 @@ export class SegmentHost {
   isHung = false;
   /** Connections to its agent's port get no answer. */
   dropsProbes = false;
+  /** How its kubelet's port answers. */
+  kubelet: 'accepts' | 'refuses' | 'silent' = 'accepts';
   /** How long its replies to probes and pings are queued. */
   delayMs: Millis = 0;
   /** The names of its warnings. */
@@ -217,8 +220,9 @@ export class SegmentCluster {
       ({ id, address, mac }, at) =>
         ({
           id,
-          address: `${address}:7443`,
+          address: `${address}:${AGENT_PORT}`,
           macs: [mac],
+          role: at < voters ? 'voter' : 'speaker',
           joinsAs: at < voters ? 'voter' : 'speaker',
         }) as unknown as Member,
     );
@@ -247,7 +251,9 @@ export class SegmentCluster {
         log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
         isCutOff: () => !host.hasGrant,
         avoidedIds: () => [...(this.#options.avoidedIds ?? [])],
-        probePort: async (address) => {
+        probePort: async (address, port) => {
+          if (port !== AGENT_PORT)
+            return this.hosts.find((it) => it.address === address)?.kubelet ?? 'silent';
           const answer = agentAnswer(this.hosts, address);
           return answer === 'responds' ? 'accepts' : answer;
         },

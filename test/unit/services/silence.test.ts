@@ -128,6 +128,55 @@ test('a drained host outlasts a pause, and is skipped in time if it dies', async
   }
 });
 
+test('a drained host that dies before its first ping is skipped in time', async () => {
+  for (const size of [4, 7]) {
+    const { segment, cluster, first, second, resets } = await begin({}, true, size);
+    cluster.move(vip, second);
+    await segment.run(400);
+    first.isPlugged = false;
+    const goneMs = await segment.until(resets);
+    assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+  }
+});
+
+for (const silentMs of [3_500, PAUSE_MS, 8_000]) {
+  test(`a drained host that reboots in ${silentMs} ms is left out`, async () => {
+    const { segment, cluster, first, second, resets } = await begin();
+    cluster.move(vip, second);
+    await segment.run(2_000);
+    cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
+    await segment.run(silentMs);
+    first.isPlugged = true;
+    await segment.run(1_000);
+    assert.ok(resets());
+    cluster.start(Object.assign(first, { kubelet: 'accepts' }));
+    assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
+  });
+}
+
+for (const [without, hasAgent, kubelet] of [
+  ['an agent', false, 'accepts'],
+  ["an agent, and with its kubelet's port blocked", false, 'silent'],
+  ['a kubelet', true, 'refuses'],
+] as const) {
+  test(`a drained host without ${without} outlasts a pause`, async () => {
+    const { segment, cluster, first, second, resets } = await begin();
+    cluster.move(vip, second);
+    await segment.run(2_000);
+    if (!hasAgent) cluster.kill(first);
+    Object.assign(first, { isPlugged: false, kubelet });
+    assert.equal(await segment.until(resets, PAUSE_MS), Infinity);
+    first.isPlugged = true;
+    assert.equal(await segment.until(resets, 3_000), Infinity);
+
+    // Closed ports mean nothing after a short silence.
+    cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
+    await segment.run(1_000);
+    first.isPlugged = true;
+    assert.equal(await segment.until(resets, 3_000), Infinity);
+  });
+}
+
 test('a short pause of a holder with a strict firewall is not taken for a reboot', async () => {
   // Without pings, the members of a larger cluster learn of a return only seconds later.
   for (const pauseMs of [2_400, 3_000]) {
@@ -297,6 +346,36 @@ test("an adopter and a silent sole voter keep each other's connections", async (
   assert.ok((await segment.until(() => segment.holders(vip).length === 1)) <= 1_500);
   assert.deepEqual(segment.holders(vip), [first]);
   assert.equal(first.responder.handovers.next.get(vip), adopter.mac);
+});
+
+for (const voters of [1, 4]) {
+  for (const [when, afterMs] of [
+    ['together with', 0],
+    ['long after', 6_000],
+  ] as const) {
+    test(`a holder that falls silent ${when} ${voters} voters gets the whole grace`, async () => {
+      const { segment, cluster, first } = await begin({ voters });
+      for (const host of cluster.hosts) host.hasGrant = false;
+      await segment.run(afterMs);
+      first.isPlugged = false;
+      const resets = (): boolean =>
+        segment.holders(vip).some((it) => it.responder.handovers.next.get(vip) !== first.mac);
+      const goneMs = await segment.until(resets);
+      assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1] + 200, `${goneMs} ms`);
+    });
+  }
+}
+
+test('without pings, an adopter does not shorten the short grace', async () => {
+  for (const size of [3, 8]) {
+    const { segment, cluster, first } = await begin({ voters: 1 }, false, size);
+    first.isPlugged = false;
+    for (const host of cluster.hosts.slice(1)) host.hasGrant = false;
+    const resets = (): boolean =>
+      segment.holders(vip).some((it) => it.responder.handovers.next.get(vip) !== first.mac);
+    const goneMs = await segment.until(resets);
+    assert.ok(goneMs >= 3_800 && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+  }
 });
 
 test('an adopter that has probed the owner all along does not count that silence twice', () => {
