@@ -45,3 +45,13 @@ export async function followRecipe(cluster: K3sCluster): Promise<undefined> {
   }
   assert.deepEqual(await cluster.addressesOf('web'), ['10.77.0.200']);
 }
+
+/** One server and a worker without Holdfast's package, and so without a control-plane VIP. */
+export async function installK3sAlone(cluster: K3sCluster): Promise<void> {
+  const { address } = cluster.first.host;
+  const lines = linesFor(cluster, 'Install Kubernetes').map(({ host, line }) => {
+    return { host, line: line.replaceAll('10.0.0.100', address) };
+  });
+  await cluster.type(...lines);
+  await cluster.useKubeconfig(address);
+}

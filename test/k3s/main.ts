@@ -5,9 +5,16 @@
 import { after, describe, test } from 'node:test';
 import { K3sCluster, type Shape } from './cluster.ts';
 import { addSpeakersElsewhere, followDrainAdvice, installWithEtcdOnly } from './etcd-only.ts';
+import { followReadme } from './helm.ts';
 import { followRecipe } from './installation.ts';
-import { restartServer } from './operations.ts';
-import { noticeWithoutNodes } from './service-lb.ts';
+import { installOldTools, migrateBoth } from './migration.ts';
+import { losePower, reboot, restartAgent, restartServer, upgrade } from './operations.ts';
+import {
+  installWithServiceLb,
+  noticeWithoutNodes,
+  replaceServiceLb,
+  serveBothFamilies,
+} from './service-lb.ts';
 import { checkWithStoppedAgent, startWithoutVip, uninstallServer } from './worker.ts';
 
 /** Returns its figures. */
@@ -44,6 +51,10 @@ group(
   { servers: 3, hasWorker: true, install: followRecipe },
   {
     "a restart of the holder's k3s costs a Service no connection": restartServer,
+    'a restart of k3s-agent costs no client anything': restartAgent,
+    'a rolling upgrade of Holdfast costs no client anything': upgrade,
+    'clients are served while the holder has no power, and after its boot': losePower,
+    'clients are served during an orderly reboot of the holder': reboot,
   },
 );
 group(
@@ -53,6 +64,20 @@ group(
     'service check names the node whose k3s-agent is stopped': checkWithStoppedAgent,
     'with the local proxy, k3s-agent starts while the VIP is down': startWithoutVip,
     "k3s-uninstall.sh leaves Holdfast's CA key": uninstallServer,
+  },
+);
+group(
+  'ServiceLB',
+  {
+    servers: 1,
+    hasWorker: true,
+    ipv6: true,
+    images: ['klipper-lb'],
+    install: installWithServiceLb,
+  },
+  {
+    'the switch leaves no gap': replaceServiceLb,
+    'a dual-stack Service answers on IPv4 and IPv6': serveBothFamilies,
   },
 );
 group(
@@ -67,4 +92,14 @@ group(
     'status names the cause, and its remedy works': followDrainAdvice,
     'add-speakers puts no pod beside it': addSpeakersElsewhere,
   },
+);
+group(
+  'Helm',
+  { servers: 1, hasWorker: true },
+  { "the README's Service loses nothing when k3s restarts": followReadme },
+);
+group(
+  'kube-vip and MetalLB',
+  { servers: 3, hasWorker: true, images: ['kube-vip', 'metallb'], install: installOldTools },
+  { 'neither returns with k3s after its migration, and both roll back': migrateBoth },
 );

@@ -1,9 +1,11 @@
-/** Work on the recipe's cluster, with clients of the API and a Service. */
+/** Restarts, upgrades and outages on three servers, with clients of the API and a Service. */
 import assert from 'node:assert/strict';
+import { join } from 'node:path';
 import { assertNoHarm } from '../cilium/planned-work.ts';
 import { ApiClient, type Credentials, createReader, failures } from '../kubernetes/client.ts';
 import { harm } from '../kubernetes/service-traffic.ts';
 import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
+import { nextVersion, packUpgrade } from '../packages/next-version.ts';
 import type { K3sCluster } from './cluster.ts';
 import type { K3sNode } from './node.ts';
 
@@ -63,4 +65,40 @@ async function underTraffic(
 /** The API server ends with k3s, and so do the requests that it is serving. */
 export function restartServer(cluster: K3sCluster): Promise<string> {
   return underTraffic(cluster, ['service'], (holder) => holder.sh('systemctl restart k3s'));
+}
+
+export function restartAgent(cluster: K3sCluster): Promise<string> {
+  const restart = (): Promise<string> => cluster.worker.sh('systemctl restart k3s-agent');
+  return underTraffic(cluster, ['api', 'service'], restart);
+}
+
+/** Follows docs/guides/upgrade.md#packages. */
+export async function upgrade(cluster: K3sCluster): Promise<string> {
+  const next = join(cluster.shared, 'next');
+  await packUpgrade(next);
+  await cluster.importImage(cluster.worker, join(next, 'next'));
+  return underTraffic(cluster, ['api', 'service'], async (holder) => {
+    for (const server of [...cluster.servers.filter((it) => it !== holder), holder])
+      await server.sh(`apt install ${next}/holdfast_*.deb`);
+    await cluster.first.sh('holdfast kubernetes add-speakers');
+    await cluster.untilStatus('every member to run the next version', ({ members }) =>
+      members.every(({ version }) => version === nextVersion),
+    );
+  });
+}
+
+export function losePower(cluster: K3sCluster): Promise<string> {
+  return underTraffic(cluster, [], async (holder, served) => {
+    await holder.powerOff();
+    await served();
+    await holder.powerOn();
+  });
+}
+
+export function reboot(cluster: K3sCluster): Promise<string> {
+  return underTraffic(cluster, [], async (holder, served) => {
+    await holder.shutDown();
+    await served();
+    await holder.powerOn();
+  });
 }
