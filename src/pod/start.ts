@@ -216,8 +216,8 @@ export class PodStart {
         code: 'agent-running',
         message: 'this node runs another agent, so it needs no speaker',
         hint:
-          'for a voter, repeat `holdfast kubernetes add-speakers`; otherwise leave the node out ' +
-          'with the value speakers.nodeSelector',
+          'on an etcd-only server, repeat `holdfast kubernetes add-speakers`; otherwise leave ' +
+          'the node out with the value speakers.nodeSelector',
       });
     }
     await joinReplacing({ ...request, port, role: 'speaker' }, this.#deps);

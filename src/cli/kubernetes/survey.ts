@@ -118,8 +118,8 @@ function topologyOf(members: readonly Member[], nodes: readonly KubeNode[]): Top
 }
 
 /**
- * The Nodes that run a voter, learner or witness, but lack the label that keeps speakers away. An
- * etcd-only server of k3s or RKE2 is an example.
+ * The etcd-only servers of k3s or RKE2 that run a voter, learner or witness, but lack the label
+ * that keeps speakers away. Workers are not listed: a pod must take over when their member leaves.
  *
  * @param label KEY or KEY=VALUE
  */
@@ -133,6 +133,7 @@ export async function unlabeledVoterNodes(
   const taken = members.map(({ name, role }) => role !== 'speaker' && topology.nodeOf(name));
   const [key = '', value] = label.split('=');
   return nodes
+    .filter(({ labels = {} }) => 'node-role.kubernetes.io/etcd' in labels)
     .filter(({ labels = {} }) => (value ? labels[key] !== value : !(key in labels)))
     .flatMap(({ name }) => (taken.includes(name) ? name : []))
     .sort();

@@ -7,7 +7,8 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { V1PodList } from '@kubernetes/client-node';
-import { until, untilEqual } from '../harness/clock.ts';
+import { askStatus } from '../harness/agent-view.ts';
+import { patienceMs, until, untilEqual } from '../harness/clock.ts';
 import { Cluster } from '../harness/cluster.ts';
 import type { Host } from '../harness/host.ts';
 import { KubeApi } from '../harness/kube-api.ts';
@@ -20,12 +21,12 @@ let api: KubeApi;
 let release: PodRelease;
 
 before(async () => {
-  lab = await createLab({ hosts: 2 });
+  lab = await createLab({ hosts: 3 });
   n1 = lab.host('n1');
   api = await KubeApi.start(n1);
   api.startControllers('daemonset');
   release = await PodRelease.install(api);
-  await Cluster.form(lab, { members: 2 });
+  await Cluster.form(lab, { members: 3 });
 });
 after(() => lab?.close());
 
@@ -64,22 +65,36 @@ test('connect --pool stops for ServiceLB, although no server has a Node', async 
 test("add-speakers leaves out a voter's etcd-only Node, and no other", async () => {
   await n1.must(kubernetes('connect'));
   for (const name of ['n2', 'bare-etcd']) await addNode(name, ['etcd']);
-  await addNode('worker', []);
+  for (const name of ['n3', 'worker']) await addNode(name, []);
   // No kubelet makes the pods ready.
   const added = n1.must(kubernetes('add-speakers --timeout 3s'));
   await assert.rejects(added, /no speaker for n2:.*not all speakers are ready/s);
-  await untilEqual("the speakers' Nodes", speakerNodes, 'bare-etcd,worker');
+  await untilEqual("the speakers' Nodes", speakerNodes, 'bare-etcd,n3,worker');
 });
 
 test("a speaker's pod beside a voter waits, also while the voter restarts", async () => {
-  const n2 = lab.host('n2');
-  await release.start(n2, 'speaker', [`--data-dir=${join(n2.directory, 'pod')}`]);
-  await until(() => /waiting: /.test(release.log(n2)), { what: 'the pod to wait' });
-  await n2.stopAgent();
+  const n3 = lab.host('n3');
+  await release.start(n3, 'speaker', [`--data-dir=${join(n3.directory, 'pod')}`]);
+  await until(() => /waiting: /.test(release.log(n3)), { what: 'the pod to wait' });
+  await n3.stopAgent();
   // The pod tries again every second.
   await sleep(3_000);
-  await n2.startAgent();
-  assert.doesNotMatch(release.log(n2), /stop it first|requesting admission/);
-  assert.match(release.log(n2), /waiting: this node runs another agent/);
-  await release.stop(n2);
+  await n3.startAgent();
+  assert.doesNotMatch(release.log(n3), /stop it first|requesting admission/);
+  assert.match(release.log(n3), /waiting: this node runs another agent/);
+});
+
+test('that pod becomes a speaker when the voter has left', async () => {
+  const n3 = lab.host('n3');
+  await n3.stopAgent();
+  await n1.must(['member', 'remove', 'n3']);
+  const hasJoined = async (): Promise<boolean> =>
+    (await askStatus(n1)).members.some(({ role, reachable }) => role === 'speaker' && reachable);
+  await until(hasJoined, {
+    everyMs: 1_000,
+    timeoutMs: 30_000 + patienceMs,
+    what: 'the pod to join',
+    saw: () => release.log(n3),
+  });
+  await release.stop(n3);
 });
