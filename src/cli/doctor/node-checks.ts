@@ -99,7 +99,7 @@ function node(facts: DoctorFacts): Check {
     return warn('agent', agentError, 'run doctor as root');
   }
   if (agentError !== null) {
-    const supervisor = facts.inPod === true ? 'the kubelet' : 'systemd';
+    const supervisor = facts.inPod === true ? 'Kubernetes' : 'systemd';
     const hint = `${agentHint(facts, 'readLog')}; ${supervisor} restarts a hung agent`;
     return fail('agent', `the agent is slow: ${agentError}`, withLoadHint(load, hint));
   }
@@ -133,13 +133,13 @@ function nodeIpChecks(
   { kubeletPicksIpv6 }: DoctorFacts,
 ): readonly Check[] {
   if (kubeletPicksIpv6 && !isOnlyAddress && ipFamily(address) === 6) {
-    const message = `kubelet chooses its node IP by itself, and can take the VIP ${address}`;
-    return [warn('vip-node-ip', message, "set kubelet's --node-ip to this host's own address")];
+    const message = `Kubernetes chooses the node IP by itself, and can take the VIP ${address}`;
+    return [warn('vip-node-ip', message, "set the node's --node-ip to this host's own address")];
   }
   if (isOnlyAddress !== true) return [];
   const message = `${link} has no address besides ${address}, so a CNI may take it for the node IP`;
   const hint =
-    "set kubelet's --node-ip, and for Calico IP_AUTODETECTION_METHOD=kubernetes-internal-ip";
+    "set the node's --node-ip, and for Calico IP_AUTODETECTION_METHOD=kubernetes-internal-ip";
   return [warn('vip-node-ip', message, hint)];
 }
 
@@ -157,7 +157,7 @@ function advertiseChecks({ address }: VipFacts, facts: DoctorFacts): readonly Ch
   const isAwaited = 'value' in facts.status && facts.status.value?.waitingFor != null;
   if (!isAwaited || facts.routesOnlyIpv6 !== true) return [];
   const message = `Kubernetes can take the VIP ${address} for this host's own address`;
-  return [warn('vip-advertised', message, `give kubeadm ${flag}, and the kubelet as --node-ip`)];
+  return [warn('vip-advertised', message, `set --node-ip, and give kubeadm ${flag}`)];
 }
 
 /** Checks for address conflicts: only the holder may reply for a VIP. */
@@ -382,7 +382,7 @@ function certificates(facts: DoctorFacts): readonly Check[] {
 
 function unit({ unit: found, hasSystemd, inPod }: DoctorFacts): Check {
   const name = 'unit';
-  if (inPod === true) return ok(name, 'the kubelet runs the agent');
+  if (inPod === true) return ok(name, 'Kubernetes runs the agent');
   if (found === null) {
     const message = hasSystemd ? 'holdfast.service is not installed' : 'systemd is not running';
     const hint = '`holdfast unit > /etc/systemd/system/holdfast.service`';

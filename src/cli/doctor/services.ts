@@ -9,7 +9,7 @@ import {
 } from '../../cluster/findings/host-settings.ts';
 import { votes } from '../../cluster/state/roles.ts';
 import type { MemberStatus, ServicesStatus } from '../../cluster/status/document.ts';
-import { absentProxyRemedy, proxyName } from '../../cluster/status/proxy-words.ts';
+import { absentProxyRemedy, nodeUnit } from '../../cluster/status/proxy-words.ts';
 import { addressFaults } from '../../cluster/status/service-addresses.ts';
 import { impairedText, problemText, serviceFaults } from '../../cluster/status/services.ts';
 import { noVipPhrase } from '../../cluster/status/words.ts';
@@ -122,9 +122,8 @@ function quorumChecks({ pools }: ServicesStatus): readonly Check[] {
 function forwardingChecks(services: ServicesStatus, self: string): readonly Check[] {
   const name = 'service-forwarding';
   const hint =
-    `check the kubelet, ${proxyName(services.serviceProxy)}, CNI and VLAN of that node, or ` +
-    'its unit of k3s or RKE2; if you have replaced the service proxy, run ' +
-    '`holdfast kubernetes set` to detect that';
+    `check that node's ${nodeUnit}, service proxy, CNI and VLAN; if you have replaced the ` +
+    'service proxy, run `holdfast kubernetes set` to detect that';
   const dropped = services.vips.find(({ state }) => state === 'not-forwarded');
   if (dropped !== undefined) {
     return [fail(name, `Service VIP ${dropped.address} is not forwarded: ${dropped.reason}`, hint)];

@@ -45,8 +45,9 @@ export const hostCodes = {
     sharedBy: 'any',
     meaning: 'In IPVS mode, kube-proxy makes this node answer ARP for every Service VIP.',
     remedy: anywhere(
-      'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy; if IPVS ' +
-        'mode is no longer used, delete the device kube-ipvs0',
+      'set ipvs.strictARP to true in the kube-proxy ConfigMap and restart kube-proxy, or give ' +
+        'k3s or RKE2 --kube-proxy-arg=ipvs-strict-arp=true; if IPVS mode is no longer used, ' +
+        'delete the device kube-ipvs0',
     ),
   },
   'conntrack-full': {

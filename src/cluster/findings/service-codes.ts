@@ -1,12 +1,10 @@
 /** The findings about Services, their pools and the connection to Kubernetes. */
+import { nodeUnit } from '../status/proxy-words.ts';
 import { anywhere, type Definitions, readLog, unlessRolledBack } from './definition.ts';
 import { tooManyPortsRemedy } from './service-texts.ts';
 
 const checkService = anywhere('run `holdfast service check`');
-const checkNode = anywhere(
-  'check the kubelet, service proxy (kube-proxy or Cilium) and CNI of that node; on k3s and ' +
-    'RKE2, check its unit k3s, k3s-agent, rke2-server or rke2-agent',
-);
+const checkNode = anywhere(`check that node's ${nodeUnit}, service proxy and CNI`);
 
 export const serviceCodes = {
   'nothing-served': {

@@ -16,6 +16,9 @@ const names: ReadonlyMap<string | undefined, string> = new Map([
   ['cilium', 'Cilium agent'],
 ]);
 
+/** k3s and RKE2 have no unit for the kubelet or for kube-proxy. Their own units start both. */
+export const nodeUnit = 'unit (kubelet, k3s, k3s-agent, rke2-server or rke2-agent)';
+
 export function proxyName(proxy: ServiceProxy | undefined): string {
   return names.get(proxy?.kind) ?? 'service proxy';
 }
@@ -29,7 +32,7 @@ export function withProxyName(reason: string, proxy: ServiceProxy | undefined): 
 export function absentProxyRemedy(proxy: ServiceProxy | undefined): string {
   return proxy?.kind === 'cilium'
     ? "set Cilium's kubeProxyReplacementHealthzBindAddr=0.0.0.0:10256, and restart its pods"
-    : 'start kube-proxy, or enable the health endpoint of its replacement';
+    : `start the node's service proxy or ${nodeUnit}, or enable the proxy's health endpoint`;
 }
 
 /**

@@ -235,7 +235,7 @@ export class DeadNodes implements AvoidanceOperations {
         ...(state === 'unreachable' &&
           lacksMarks && { remedy: marksRemedy(node, this.#problem() === '', isChart) }),
         ...(state === 'returning' && {
-          remedy: 'wait for its kubelet, which takes up to a minute',
+          remedy: 'wait until its Node reports again, which takes up to a minute',
         }),
         // Other members normally leave this finding to the leader, but they share it if it is about
         // the leader's own node. A leader that has rebooted does not know that clients are still

@@ -88,7 +88,7 @@ export function vipTermsOf(config: ControllerConfig, topology: Topology): VipTer
   if (nonNodes.length > 0) {
     const obstacle =
       `it can move to ${abridged(nonNodes.map(({ name }) => name))}, which matches no ` +
-      'Kubernetes Node and so cannot forward to pods; run a kubelet and kube-proxy on every voter';
+      'Kubernetes Node and so cannot forward to pods; make every voter a Node';
     return { vips, obstacle, recorded };
   }
   // Services must not get the VIP if kube-proxy is in IPVS mode. Until the holder's Node is ready,

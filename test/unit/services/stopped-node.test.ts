@@ -1,8 +1,10 @@
 /** What `service check` says when the node of a Service's only pod has stopped reporting. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { remedyOf } from '../../../src/cli/doctor/findings.ts';
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import type { ServiceVipStatus } from '../../../src/cluster/status/document.ts';
+import { absentProxyRemedy } from '../../../src/cluster/status/proxy-words.ts';
 import { describeServices } from '../../../src/services/controller/describe.ts';
 import { summarizeService } from '../../../src/services/controller/service.ts';
 import { summarizeNode, summarizeSlice } from '../../../src/services/controller/topology.ts';
@@ -52,5 +54,12 @@ test('on k3s and RKE2, the hints name their units', () => {
       assert.match(step(name, 'Unknown', program), new RegExp(`unit .* or ${program}-agent`));
       assert.doesNotMatch(step(name, 'Unknown', program), /kubelet|kube-proxy/);
     }
+  }
+});
+
+test('the remedies of status and doctor, which know no distribution, name all units', () => {
+  for (const remedy of [remedyOf('member-impaired'), absentProxyRemedy(undefined)]) {
+    assert.match(remedy, /k3s, k3s-agent, rke2-server or rke2-agent/);
+    assert.doesNotMatch(remedy, /the kubelet|kube-proxy/);
   }
 });
