@@ -21,6 +21,8 @@ import { brought } from './directory.ts';
 import { exportPath, K3sNode, slowly } from './node.ts';
 
 export const recipe = 'docs/recipes/k3s.md';
+/** k3s applies the files in this directory, and does so again at each start. */
+export const manifests = '/var/lib/rancher/k3s/server/manifests';
 /** The port in the manual's `kubectl expose` commands. */
 const WEB_PORT = 80;
 const pauseImage = 'rancher/mirrored-pause:3.6';
@@ -50,7 +52,7 @@ export function block(page: string, heading: string, language = 'sh'): string {
 async function shareK3s(shared: string, images: readonly string[]): Promise<void> {
   const target = join(shared, 'k3s');
   const archives = images.map((name) => `images/${name}.tar`);
-  for (const name of ['k3s', 'install.sh', 'flannel', 'debs', ...archives])
+  for (const name of ['k3s', 'install.sh', 'flannel', 'debs', 'charts', ...archives])
     cpSync(brought(name), join(target, name), { recursive: true, dereference: true });
   copyFileSync(join(import.meta.dirname, 'launcher.sh'), join(target, 'launcher.sh'));
   copyFileSync(join(root, 'test/kubernetes/service-pod.ts'), join(shared, 'service-pod.mts'));
@@ -172,7 +174,11 @@ export class K3sCluster implements AsyncDisposable {
     });
   }
 
-  /** Runs service-pod.ts on the worker, as the manual's Deployment `web`. It needs the image. */
+  /**
+   * Runs service-pod.ts on the worker, as the manual's Deployment `web`. It needs the image.
+   * The pod has no probe, because a kubelet that restarts reports such a pod as not ready for a
+   * moment, and kube-proxy then refuses the Service's clients.
+   */
   async runWeb(): Promise<void> {
     const path = join(this.shared, 'service-pod.mts');
     const host = this.lab.client.address6 === null ? '0.0.0.0' : '::';
@@ -184,7 +190,6 @@ export class K3sCluster implements AsyncDisposable {
       volumeMounts: [{ name: 'program', mountPath: '/web.mts' }],
       // Without a request, the pod would starve while its node is busy.
       resources: { requests: { cpu: '100m' } },
-      startupProbe: { tcpSocket: { port: WEB_PORT }, periodSeconds: 1, failureThreshold: 300 },
     };
     const volumes = [{ name: 'program', hostPath: { path } }];
     const labels = { app: 'web' };

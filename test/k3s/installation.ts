@@ -1,5 +1,4 @@
 /** The ways in which the tests install k3s and Holdfast, with the manual's commands. */
-import assert from 'node:assert/strict';
 import { withThirdHost } from '../kubernetes/recipe.ts';
 import { promptLinesIn, type TypedLine } from '../packages/typed.ts';
 import { block, type K3sCluster, recipe, section } from './cluster.ts';
@@ -33,25 +32,20 @@ export async function installBoth(cluster: K3sCluster): Promise<void> {
   await cluster.useKubeconfig();
 }
 
-/** Follows the recipe up to its Service, which gets the pool's first address without Traefik. */
-export async function followRecipe(cluster: K3sCluster): Promise<undefined> {
-  await turnOffServiceLb(cluster);
+/** Follows the recipe until k3s runs the Deployment `web`, which has no Service yet. */
+export async function installWithWeb(cluster: K3sCluster): Promise<void> {
   await installBoth(cluster);
   await cluster.importImage(cluster.worker);
   await cluster.runWeb();
+}
+
+/** Follows the recipe up to its Service. */
+export async function followRecipe(cluster: K3sCluster): Promise<undefined> {
+  await turnOffServiceLb(cluster);
+  await installWithWeb(cluster);
   for (const typed of linesFor(cluster, 'Health checks and Services')) {
     if (typed.line === 'holdfast status') await cluster.untilHealthy();
     await cluster.type(typed);
   }
-  assert.deepEqual(await cluster.addressesOf('web'), ['10.77.0.200']);
-}
-
-/** One server and a worker without Holdfast's package, and so without a control-plane VIP. */
-export async function installK3sAlone(cluster: K3sCluster): Promise<void> {
-  const { address } = cluster.first.host;
-  const lines = linesFor(cluster, 'Install Kubernetes').map(({ host, line }) => {
-    return { host, line: line.replaceAll('10.0.0.100', address) };
-  });
-  await cluster.type(...lines);
-  await cluster.useKubeconfig(address);
+  await cluster.addressesOf('web');
 }

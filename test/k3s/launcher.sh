@@ -12,8 +12,15 @@ if [ ! -e $programs/k3s ]; then
   cp /usr/bin/containerd-shim-runc-v2 $programs/
   ln -s /usr/lib/cni/* /opt/k3s/flannel $programs/
 
+  # A release has Traefik's charts built in.
+  if [ -e /opt/k3s/images/traefik.tar ]; then
+    install -D -t $state/server/static/charts /opt/k3s/charts/*
+  else
+    : >$state/server/manifests/traefik.yaml.skip
+  fi
+
   # The lab has no images for these.
-  for name in coredns traefik local-storage aggregated-metrics-reader auth-delegator auth-reader \
+  for name in coredns local-storage aggregated-metrics-reader auth-delegator auth-reader \
     metrics-apiservice metrics-server-deployment metrics-server-service resource-reader; do
     : >$state/server/manifests/$name.yaml.skip
   done

@@ -5,7 +5,7 @@
 import { after, describe, test } from 'node:test';
 import { K3sCluster, type Shape } from './cluster.ts';
 import { addSpeakersElsewhere, followDrainAdvice, installWithEtcdOnly } from './etcd-only.ts';
-import { followReadme } from './helm.ts';
+import { followReadme, installAsHelmChart, installK3sAlone } from './helm.ts';
 import { followRecipe } from './installation.ts';
 import { installOldTools, migrateBoth } from './migration.ts';
 import { losePower, reboot, restartAgent, restartServer, upgrade } from './operations.ts';
@@ -15,6 +15,7 @@ import {
   replaceServiceLb,
   serveBothFamilies,
 } from './service-lb.ts';
+import { serveTraefik, traefikImages } from './traefik.ts';
 import { checkWithStoppedAgent, startWithoutVip, uninstallServer } from './worker.ts';
 
 /** Returns its figures. */
@@ -59,8 +60,9 @@ group(
 );
 group(
   'one server',
-  { servers: 1, hasWorker: true, install: followRecipe },
+  { servers: 1, hasWorker: true, images: traefikImages, install: followRecipe },
   {
+    "k3s's Traefik gets a VIP, and serves its clients there": serveTraefik,
     'service check names the node whose k3s-agent is stopped': checkWithStoppedAgent,
     'with the local proxy, k3s-agent starts while the VIP is down': startWithoutVip,
     "k3s-uninstall.sh leaves Holdfast's CA key": uninstallServer,
@@ -72,11 +74,11 @@ group(
     servers: 1,
     hasWorker: true,
     ipv6: true,
-    images: ['klipper-lb'],
+    images: ['klipper-lb', ...traefikImages],
     install: installWithServiceLb,
   },
   {
-    'the switch leaves no gap': replaceServiceLb,
+    'the switch leaves no gap, and Traefik gets the chosen address': replaceServiceLb,
     'a dual-stack Service answers on IPv4 and IPv6': serveBothFamilies,
   },
 );
@@ -95,8 +97,11 @@ group(
 );
 group(
   'Helm',
-  { servers: 1, hasWorker: true },
-  { "the README's Service loses nothing when k3s restarts": followReadme },
+  { servers: 1, hasWorker: true, images: ['klipper-helm'], install: installK3sAlone },
+  {
+    "the README's Service loses nothing when k3s restarts": followReadme,
+    'k3s installs the chart from a HelmChart': installAsHelmChart,
+  },
 );
 group(
   'kube-vip and MetalLB',

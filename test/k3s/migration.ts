@@ -9,11 +9,11 @@ import { defined } from '../../src/base/assert.ts';
 import { assertNoHarm } from '../cilium/planned-work.ts';
 import { until } from '../lab/harness/clock.ts';
 import { assertNeverTwo, Observer } from '../lab/harness/observer.ts';
-import type { K3sCluster } from './cluster.ts';
+import { type K3sCluster, manifests } from './cluster.ts';
 import { brought } from './directory.ts';
 import { linesFor, turnOffServiceLb } from './installation.ts';
+import type { K3sNode } from './node.ts';
 
-const manifests = '/var/lib/rancher/k3s/server/manifests';
 const asAdmin = '--kubeconfig /etc/rancher/k3s/k3s.yaml';
 const serviceVip = '10.77.0.200';
 
@@ -101,15 +101,18 @@ async function runKubeVipMigration(cluster: K3sCluster, observer: Observer): Pro
     await server.sh(`holdfast migrate run --kube-vip ${manifests}/kube-vip.yaml ${asAdmin}`);
 }
 
+/** Restarts k3s, and waits until it has applied MetalLB's manifest, which follows kube-vip's. */
+async function restartAndApply(server: K3sNode): Promise<void> {
+  await server.sh('systemctl restart k3s');
+  const applied = `journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID k3s) |
+    grep 'Applied manifest.*metallb.yaml'`;
+  await until(() => server.sh(applied), { everyMs: 1_000, what: 'the manifests to be applied' });
+}
+
 /** Restarts every k3s, and checks that no pod matches `old` and that `web` loses nothing. */
 async function restartAll(cluster: K3sCluster, old: RegExp): Promise<string> {
   await using lan = await cluster.traffic([serviceVip]);
-  for (const server of cluster.servers) {
-    const since = (await server.sh('date +@%s')).trim();
-    await server.sh('systemctl restart k3s');
-    const applied = `journalctl -u k3s --since ${since} | grep 'Applied manifest.*metallb.yaml'`;
-    await until(() => server.sh(applied), { everyMs: 1_000, what: 'the manifests to be applied' });
-  }
+  for (const server of cluster.servers) await restartAndApply(server);
   await cluster.worker.sh('systemctl restart k3s-agent');
   await cluster.untilHealthy();
   assert.doesNotMatch(await cluster.kubectl('get pods -A -o name'), old);
@@ -123,13 +126,14 @@ export async function migrateBoth(cluster: K3sCluster): Promise<string> {
   for (const server of servers) await server.sh(`apt install ${cluster.shared}/holdfast_*.deb`);
   await cluster.type(...linesFor(cluster, 'Run', 'docs/guides/kube-vip.md'));
   await runKubeVipMigration(cluster, observer);
+  await restartAndApply(first);
+  assert.doesNotMatch(await cluster.untilKubectl('get pods -A -o name'), /kube-vip/);
   for (const server of servers) await server.sh('holdfast migrate rollback');
   await cluster.untilKubectl('-n kube-system rollout status daemonset/kube-vip --timeout=30s');
   await untilServed(cluster);
 
   await runKubeVipMigration(cluster, observer);
-  for (const server of servers)
-    await server.sh(`holdfast migrate finish; rm -f ${manifests}/kube-vip.yaml`);
+  for (const server of servers) await server.sh('holdfast migrate finish');
   const kinds = 'ipaddresspools.metallb.io,l2advertisements.metallb.io';
   await first.write('/root/metallb.yaml', await cluster.kubectl(`get -A -o yaml ${kinds}`));
   await first.sh(`holdfast migrate run --metallb /root/metallb.yaml ${asAdmin}`);

@@ -1,6 +1,7 @@
 /** Restarts, upgrades and outages on three servers, with clients of the API and a Service. */
 import assert from 'node:assert/strict';
-import { join } from 'node:path';
+import { renameSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { assertNoHarm } from '../cilium/planned-work.ts';
 import { ApiClient, type Credentials, createReader, failures } from '../kubernetes/client.ts';
 import { harm } from '../kubernetes/service-traffic.ts';
@@ -75,8 +76,10 @@ export function restartAgent(cluster: K3sCluster): Promise<string> {
 /** Follows docs/guides/upgrade.md#packages. */
 export async function upgrade(cluster: K3sCluster): Promise<string> {
   const next = join(cluster.shared, 'next');
-  await packUpgrade(next);
-  await cluster.importImage(cluster.worker, join(next, 'next'));
+  const [, image = ''] = await packUpgrade(next);
+  // k3s does not import a file again whose name and size it knows.
+  renameSync(image, join(dirname(image), `holdfast-${nextVersion}.oci.tar`));
+  await cluster.importImage(cluster.worker, dirname(image));
   return underTraffic(cluster, ['api', 'service'], async (holder) => {
     for (const server of [...cluster.servers.filter((it) => it !== holder), holder])
       await server.sh(`apt install ${next}/holdfast_*.deb`);
@@ -87,18 +90,29 @@ export async function upgrade(cluster: K3sCluster): Promise<string> {
   });
 }
 
-export function losePower(cluster: K3sCluster): Promise<string> {
+/** Takes the holder of each VIP away in turn. Connections that pass through it are lost. */
+function withoutHolders(
+  cluster: K3sCluster,
+  stop: (node: K3sNode) => Promise<void>,
+): Promise<string> {
   return underTraffic(cluster, [], async (holder, served) => {
-    await holder.powerOff();
-    await served();
-    await holder.powerOn();
+    const name = await cluster.untilStatus(
+      "the Service's holder",
+      ({ services }) => services?.vips[0]?.holder ?? false,
+    );
+    for (const node of new Set([cluster.node(name), holder])) {
+      await stop(node);
+      await served();
+      await node.powerOn();
+      await cluster.untilHealthy();
+    }
   });
 }
 
+export function losePower(cluster: K3sCluster): Promise<string> {
+  return withoutHolders(cluster, (node) => node.powerOff());
+}
+
 export function reboot(cluster: K3sCluster): Promise<string> {
-  return underTraffic(cluster, [], async (holder, served) => {
-    await holder.shutDown();
-    await served();
-    await holder.powerOn();
-  });
+  return withoutHolders(cluster, (node) => node.shutDown());
 }

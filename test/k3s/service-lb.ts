@@ -1,41 +1,49 @@
 /** Holdfast and ServiceLB, the load balancer that is built into k3s. */
 import assert from 'node:assert/strict';
 import { assertNoHarm } from '../cilium/planned-work.ts';
-import { until } from '../lab/harness/clock.ts';
-import type { K3sCluster } from './cluster.ts';
-import { configure, installBoth, linesFor, turnOffServiceLb } from './installation.ts';
+import { until, untilEqual } from '../lab/harness/clock.ts';
+import { block, type K3sCluster, manifests, recipe } from './cluster.ts';
+import {
+  configure,
+  installBoth,
+  installWithWeb,
+  linesFor,
+  turnOffServiceLb,
+} from './installation.ts';
+import { routeToWeb, traefik } from './traefik.ts';
 
 const connect = 'holdfast kubernetes connect --pool 10.77.0.200-10.77.0.220';
 
-/** A dual-stack cluster, in which klipper-lb serves `web` at the Nodes' addresses. */
+/** A dual-stack cluster, in which klipper-lb serves Traefik at the Nodes' addresses. */
 export async function installWithServiceLb(cluster: K3sCluster): Promise<undefined> {
   for (const node of cluster.nodes)
     await configure(node, `node-ip: "${node.host.address},${node.host.address6}"`);
   const ranges = ['cluster-cidr: 10.42.0.0/16,fd42::/56', 'service-cidr: 10.43.0.0/16,fd43::/112'];
   await configure(cluster.first, ...ranges);
-  await installBoth(cluster);
-  await cluster.importImage(cluster.worker);
-  await cluster.runWeb();
-  await cluster.kubectl('expose deployment web --port 80 --type LoadBalancer');
+  await installWithWeb(cluster);
+  await cluster.kubectl('expose deployment web --port 80');
+  await routeToWeb(cluster);
 }
 
 /** Follows "Replace ServiceLB". The old address answers until the new one does. */
 export async function replaceServiceLb(cluster: K3sCluster): Promise<string> {
   await assert.rejects(cluster.first.sh(connect), /ServiceLB also serves/);
-  const lines = linesFor(cluster, 'Replace ServiceLB');
+  const heading = 'Replace ServiceLB';
+  const lines = linesFor(cluster, heading);
   const turnOff = lines.findIndex(({ line }) => line.includes('servicelb'));
   const old = [cluster.worker.host.address];
   await using before = await cluster.traffic(old);
+  await cluster.first.write(`${manifests}/traefik-config.yaml`, block(recipe, heading, 'yaml'));
   await cluster.type(...lines.slice(0, turnOff));
   const vips = await cluster.addressesOf('web-vip');
   await using after = await cluster.traffic(vips);
+  await cluster.untilKubectl(`get service ${traefik} -o yaml | grep holdfast/addresses`);
   const untilSwitch = await assertNoHarm({ before }, old);
 
   await cluster.type(...lines.slice(turnOff));
-  await until(async () => /^10\.77\.0\.2\d\d$/.test((await cluster.addressesOf('web')).join()), {
-    everyMs: 1_000,
-    what: 'the first Service to get a VIP',
-  });
+  const pinned = ['10.77.0.210'];
+  await untilEqual("Traefik's address", () => cluster.addressesOf(traefik), pinned);
+  await using _served = await cluster.traffic(pinned);
   await cluster.untilHealthy();
   return `old address: ${untilSwitch}\nVIP: ${await assertNoHarm({ after }, vips)}`;
 }
