@@ -117,7 +117,7 @@ export class Silence {
   }
 
   get #graceMs(): Millis {
-    if (this.hasShortGrace) return SUSPECT_MS + this.#backdatedMs;
-    return SILENCE_GRACE_MS - this.#headStartMs;
+    const fullMs = SILENCE_GRACE_MS - this.#headStartMs;
+    return this.hasShortGrace ? Math.min(fullMs, SUSPECT_MS + this.#backdatedMs) : fullMs;
   }
 }

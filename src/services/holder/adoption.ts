@@ -31,6 +31,8 @@ const VIPS_PER_ROUND = 128;
 const PROBES = 2;
 /** The two rounds in which those probes are sent. */
 const SHORTEST_ADOPTION_MS: Millis = 500;
+/** The owner may have outlived the quorum, so even a long grant leaves it 2.5 s of its grace. */
+const MAX_PRESUMED_MS: Millis = 3_200;
 /** This host waits this many rounds for each live host that is ahead of it in the order. */
 const ROUNDS_PER_RANK = 2;
 /**
@@ -196,7 +198,7 @@ export class Adoption {
     const owner = memberById(state, assignments.get(address)?.owner ?? '');
     const members = this.#deps.membersOn(link);
     if (owner !== undefined && members.macOf(owner.id, 0) === null)
-      members.presumeSilent([owner], grantMs + SHORTEST_ADOPTION_MS);
+      members.presumeSilent([owner], Math.min(grantMs + SHORTEST_ADOPTION_MS, MAX_PRESUMED_MS));
   }
 
   /** The MAC that answers for a VIP; null if the VIP is silent, or is not being watched. */

@@ -130,8 +130,8 @@ export class MemberProbes {
       const before = stageOf(peer);
       // A missed ping counts as silence if the member usually answers pings. The requests alone are
       // too far apart to time a silence. So it also counts if the member has never been heard, or
-      // has missed a request on a link that may carry pings.
-      const continuesSilence = peer.mac === null || (peer.isSilent(0) && !this.#lacksPings);
+      // has missed a request and may answer pings.
+      const continuesSilence = peer.mac === null || (peer.isSilent(0) && !this.#dropsPings(peer));
       if (peer.answers === 'ping' || continuesSilence) this.#miss(peer);
       // If this missed ping has just made the silence long enough for the member's connections to
       // be given up, the member gets a last chance to answer an ARP or NDP request.
@@ -155,6 +155,8 @@ export class MemberProbes {
     // member whose address is on another link gets a ping as well.
     const elsewhere = peers.filter((peer) => !isNear(this.ipOf(peer), this.#peers.link()));
     await Promise.all([this.#ping(elsewhere), this.#request(peers, 'claim')]);
+    // A member that died before it had answered a ping would seem to drop pings.
+    await this.#ping(peers.filter(({ answers }) => answers === 'request'));
   }
 
   /**
@@ -269,9 +271,7 @@ export class MemberProbes {
         this.#lacksPings ||= urgency !== 'claim' && peer.answers !== 'ping';
         peer.answers = 'request';
       }
-      // After a first contact, it is still unknown whether the member answers pings.
-      const isSettled = mac === undefined ? peer.isSilent(SILENT_MS) : urgency !== 'claim';
-      if (isSettled) peer.nextRequestAt = nextRequestAt;
+      if (mac !== undefined || peer.isSilent(SILENT_MS)) peer.nextRequestAt = nextRequestAt;
       else peer.nextRequestAt = clock.now();
     }
   }
@@ -290,8 +290,14 @@ export class MemberProbes {
     const now = this.#deps.clock.now();
     // Without pings, the full grace would end only after a waiting client's retransmission. Its
     // requests would also use up the link's ARP budget for longer, and so delay other failovers.
-    peer.silence.hasShortGrace = this.#lacksPings && peer.answers !== 'ping';
+    peer.silence.hasShortGrace = this.#dropsPings(peer);
     peer.miss(now, this.#mayBeStalled(LATE_REPLY_MS), () => this.#areAllSilent());
+  }
+
+  /** Whether the link drops pings, or the member has lately been heard only through requests. */
+  #dropsPings({ answers, beaconAt, heardAt }: Peer): boolean {
+    if (answers === 'ping') return false;
+    return this.#lacksPings || (answers === 'request' && heardAt - beaconAt > BEACON_VALID_MS);
   }
 
   /**

@@ -170,3 +170,15 @@ test('many VIPs fail over at once, or within a configured limit', async (t) => {
     assertQuiet(t, segment, 'with a limit');
   }
 });
+
+for (const passesPings of [true, false]) {
+  test(`a host whose VIPs go to 8 others stays quiet, ${passesPings ? 'with' : 'without'} pings`, async (t) => {
+    const segment = Object.assign(new Segment(), { passesPings });
+    const cluster = segment.addCluster(9, { vips, hasOneOwner: true });
+    await segment.run(8_000);
+    segment.takePeak();
+    await cluster.stop(defined(cluster.hosts[0], 'a host'));
+    await segment.run(5_000);
+    assertQuiet(t, segment, 'stop');
+  });
+}

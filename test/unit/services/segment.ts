@@ -34,6 +34,8 @@ export class SegmentHost {
   isHung = false;
   /** Connections to its agent's port get no answer. */
   dropsProbes = false;
+  /** Its own firewall drops the pings to its address. */
+  dropsPings = false;
   /** How its kubelet's port answers. */
   kubelet: 'accepts' | 'refuses' | 'silent' = 'accepts';
   /** How long its replies to probes and pings are queued. */
@@ -58,6 +60,7 @@ export class Segment {
   readonly hosts: SegmentHost[] = [];
   passesBeacons = true;
   passesPings = true;
+  grantMs: Millis = 1_000;
   #steps = 0;
   readonly #clusters: SegmentCluster[] = [];
 
@@ -72,7 +75,8 @@ export class Segment {
   async run(forMs: Millis): Promise<void> {
     for (let passed = 0; passed < forMs; passed += STEP_MS) {
       if (this.#steps++ % 20 === 0) {
-        for (const it of this.hosts) if (it.hasGrant) it.agent?.extend(this.clock.now() + 1_000);
+        const deadline = this.clock.now() + this.grantMs;
+        for (const it of this.hosts) if (it.hasGrant) it.agent?.extend(deadline);
       }
       this.clock.advance(STEP_MS);
       for (const { agent } of this.hosts) agent?.check();
@@ -111,6 +115,9 @@ export class Segment {
       },
       probe: async (_name, request) => {
         const { addresses, waitMs } = request;
+        // A kernel learns the MAC of a host that asks for its address.
+        for (const it of request.source ? this.#reachedFrom(host) : [])
+          if (addresses.includes(it.address)) it.neighbors.add(host);
         const timely = (address: string): string[] =>
           this.#resolve(host, address).filter((mac) => this.#isTimely({ address, mac }, request));
         const answers = new Map(addresses.map((it) => [it, timely(it)]));
@@ -180,6 +187,7 @@ export class Segment {
     const host = this.#reachedFrom(asker).find((it) => it.mac === mac);
     if (host?.address !== address)
       return host?.responder.answers(address, this.clock.now()) ?? false;
+    if (host.dropsPings) return false;
     if (!host.neighbors.has(asker)) this.#resolve(host, asker.address);
     host.neighbors.add(asker);
     asker.neighbors.add(host);
@@ -191,6 +199,8 @@ export interface ClusterOptions {
   readonly vips: readonly string[];
   readonly pool?: Partial<PoolSpec>;
   readonly isSpread?: boolean;
+  /** The first host owns all VIPs. By default, the hosts take turns. */
+  readonly hasOneOwner?: boolean;
   readonly arpRateLimit?: number;
   /** The others are speakers. By default, all hosts vote. */
   readonly voters?: number;
@@ -233,7 +243,7 @@ export class SegmentCluster {
       vips.map((address) => [address, { ...vip, address, ...(isSpread && { spread }) }]),
     );
     for (const [at, address] of vips.entries())
-      this.#owners.set(address, hosts[at % hosts.length] as SegmentHost);
+      this.#owners.set(address, hosts[options.hasOneOwner ? 0 : at % hosts.length] as SegmentHost);
     for (const host of hosts) this.start(host);
   }
 
@@ -352,11 +362,12 @@ export class SegmentCluster {
     );
     const [allocations, formerOwners] = [this.#allocations, new Map(this.#formerOwners)];
     const { notReadyIds } = this.#options;
+    const { grantMs } = this.#segment;
     const nodes = notReadyIds && { notReadyIds, nodeIds: this.hosts.map(({ id }) => id) };
     const state = {
       ...this.#base,
       ...(nodes && { kubernetes: {} as NonNullable<ClusterState['kubernetes']> }),
-      services: { ...noServices, allocations, assignments, formerOwners, ...nodes },
+      services: { ...noServices, grantMs, allocations, assignments, formerOwners, ...nodes },
     };
     for (const host of this.hosts) {
       const own = this.vipsOf(host).flatMap((vip) => allocations.get(vip) ?? []);

@@ -8,14 +8,21 @@ import { type ClusterOptions, Segment, type SegmentHost } from './segment.ts';
 const vip = '10.0.1.1';
 /** As in {@link Segment}. */
 const GRANT_MS = 1_000;
+/** With the timing profile `slowest`. */
+const LONG_GRANT_MS = 3_600;
 const PAUSE_MS = 5_000;
 /** When a client retransmits what it has sent at a host's death, the last two times within 10 s. */
 const RETRANSMISSIONS_MS = [3_000, 6_200] as const;
 /** `RESET_AFTER_NS` in spread.h. */
 const SPREAD_RESET_AFTER_MS = 3_100;
 
-async function begin(options: Partial<ClusterOptions> = {}, passesPings = true, size = 4) {
-  const segment = Object.assign(new Segment(), { passesPings });
+async function begin(
+  options: Partial<ClusterOptions> = {},
+  passesPings = true,
+  size = 4,
+  grantMs = GRANT_MS,
+) {
+  const segment = Object.assign(new Segment(), { passesPings, grantMs });
   const cluster = segment.addCluster(size, { vips: [vip], ...options });
   const [first, second] = cluster.hosts;
   assert.ok(first && second);
@@ -30,9 +37,9 @@ async function begin(options: Partial<ClusterOptions> = {}, passesPings = true, 
     /** Returns how long the first host has been silent when the second holds the VIP. */
     async failOver(): Promise<number> {
       Object.assign(first, { isPlugged: false, hasGrant: false });
-      await segment.run(GRANT_MS);
+      await segment.run(grantMs);
       cluster.failOver(first);
-      return GRANT_MS + (await segment.until(() => segment.holders(vip).includes(second)));
+      return grantMs + (await segment.until(() => segment.holders(vip).includes(second)));
     },
   };
 }
@@ -139,6 +146,40 @@ test('a drained host that dies before its first ping is skipped in time', async 
   }
 });
 
+test('a drained host that alone drops pings is skipped in time if it dies', async () => {
+  for (const phaseMs of [0, 800, 1_600]) {
+    const { segment, cluster, second } = await begin({}, true, 6);
+    const third = cluster.hosts[2];
+    assert.ok(third);
+    second.dropsPings = true;
+    for (const to of [second, third]) {
+      cluster.move(vip, to);
+      await segment.run(3_000 + phaseMs);
+    }
+    second.isPlugged = false;
+    const goneMs = await segment.until(
+      () => third.responder.handovers.next.get(vip) !== second.mac,
+    );
+    assert.ok(goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+  }
+});
+
+test('with a long grant and without pings, a dead holder is skipped in time', async () => {
+  const vips = [vip, '10.0.1.2', '10.0.1.3'] as const;
+  const { segment, cluster, second, resets, failOver } = await begin(
+    { vips },
+    false,
+    3,
+    LONG_GRANT_MS,
+  );
+  // This handover shows the second host that the link drops pings.
+  cluster.move(vips[2], second);
+  await segment.run(3_000);
+  for (const host of cluster.hosts.slice(2)) cluster.kill(host);
+  const goneMs = (await failOver()) + (await segment.until(resets));
+  assert.ok(goneMs <= RETRANSMISSIONS_MS[1] - 200, `${goneMs} ms`);
+});
+
 for (const silentMs of [3_500, PAUSE_MS, 8_000]) {
   test(`a drained host that reboots in ${silentMs} ms is left out`, async () => {
     const { segment, cluster, first, second, resets } = await begin();
@@ -237,6 +278,7 @@ test('a holder whose agent was killed, and that reboots a minute later, stays go
 test('after a stall of 10 s, a former holder gets its grace afresh', async () => {
   const { segment, cluster, first, resets } = await begin();
   await cluster.stop(first);
+  await segment.run(100);
   for (const host of cluster.hosts) Object.assign(host, { isPlugged: false, hasGrant: false });
   assert.equal(await segment.until(resets, 10_000), Infinity);
   for (const host of cluster.hosts.slice(1))
@@ -365,6 +407,17 @@ for (const voters of [1, 4]) {
     });
   }
 }
+
+test('a holder that pauses for 3 s at the end of a long grant keeps its connections', async () => {
+  const { segment, cluster, first } = await begin({}, true, 4, LONG_GRANT_MS);
+  for (const host of cluster.hosts) host.hasGrant = false;
+  await segment.run(LONG_GRANT_MS - 300);
+  first.isPlugged = false;
+  const resets = (): boolean =>
+    segment.holders(vip).some((it) => it.responder.handovers.next.get(vip) !== first.mac);
+  assert.equal(await segment.until(resets, 3_000), Infinity);
+  assert.equal(segment.holders(vip).length, 1);
+});
 
 test('without pings, an adopter does not shorten the short grace', async () => {
   for (const size of [3, 8]) {
