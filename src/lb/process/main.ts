@@ -21,12 +21,7 @@ import { ignoreStopSignals, type Parent, parentChannel } from '../../process/par
 import { lazyProxyThread } from '../tcp/lazy-thread.ts';
 import { Balancer } from '../worker/balancer.ts';
 import { handleMessage } from '../worker/handle-message.ts';
-import {
-  type FromWorker,
-  type FrontendReport,
-  type FrontendVerdicts,
-  parseToWorker,
-} from '../worker/protocol.ts';
+import type { FromWorker, FrontendReport, FrontendVerdicts, ToWorker } from '../worker/protocol.ts';
 import { startProxyThread } from './proxy-start.ts';
 
 /**
@@ -40,7 +35,7 @@ const MAX_FLOWS = 5_000;
 const MAX_HTTP_CLIENTS = 1_000;
 
 function main(): void {
-  const channel = parentChannel<unknown, FromWorker>();
+  const channel = parentChannel<ToWorker, FromWorker>();
   const outbox = createOutbox(channel.send);
   const log = channelLogger(outbox.send, {});
   if (isMainThread) detachFromAgent(log);
@@ -75,15 +70,7 @@ function main(): void {
     // meanwhile this process would block the port that the next proxy process needs.
     process.exit(0);
   };
-  const receive = (raw: unknown): void => {
-    const message = parseToWorker(raw);
-    if ('invalid' in message) {
-      log.warn('lb.bad-message', { reason: message.invalid });
-      return;
-    }
-    handleMessage(message, balancer, { answer: outbox.send, leave });
-  };
-  channel.onMessage(receive);
+  channel.onMessage((message) => handleMessage(message, balancer, { answer: outbox.send, leave }));
   process.on('disconnect', leave);
 }
 
@@ -109,7 +96,7 @@ interface Outbox {
 
 const MAX_PENDING = 256;
 
-type Post = Parent<unknown, FromWorker>['send'];
+type Post = Parent<ToWorker, FromWorker>['send'];
 
 function createOutbox(post: Post): Outbox {
   let pending = 0;

@@ -5,7 +5,7 @@ import type { Logger } from '../../base/log.ts';
 import type { Prng } from '../../base/prng.ts';
 import type { ChildHost } from '../../process/child.ts';
 import { Supervisor } from '../../process/supervisor.ts';
-import { type FromWorker, parseFromWorker, type ToWorker } from './protocol.ts';
+import type { FromWorker, ToWorker } from './protocol.ts';
 
 export interface WorkerLinkDeps {
   readonly clock: Clock;
@@ -32,7 +32,7 @@ const EXIT_SLACK_MS: Millis = 1_000;
 
 export class WorkerLink {
   readonly #deps: WorkerLinkDeps;
-  readonly #supervisor: Supervisor<ToWorker, unknown>;
+  readonly #supervisor: Supervisor<ToWorker, FromWorker>;
   #rests = 0;
   #onStopped: (() => void) | null = null;
 
@@ -102,11 +102,9 @@ export class WorkerLink {
     });
   }
 
-  #receive(raw: unknown): void {
+  #receive(message: FromWorker): void {
     const { log, onMessage } = this.#deps;
-    const message = parseFromWorker(raw);
-    if ('invalid' in message) log.warn('lb.bad-message', { reason: message.invalid });
-    else if (message.kind === 'log') log[message.level](message.event, message.fields);
+    if (message.kind === 'log') log[message.level](message.event, message.fields);
     // Messages are ignored while the worker stops. A report could otherwise make the owner call
     // `rest`, and `stop` would then never resolve.
     else if (message.kind !== 'pong' && this.#onStopped === null) onMessage(message);

@@ -12,7 +12,7 @@ import type {
   Redirect,
   Steering,
 } from '../../../src/lb/ports.ts';
-import type { FrontendReport, ToWorker } from '../../../src/lb/worker/protocol.ts';
+import type { FromWorker, FrontendReport, ToWorker } from '../../../src/lb/worker/protocol.ts';
 import type { Child, ChildHost } from '../../../src/process/child.ts';
 import { ManualClock } from './manual-clock.ts';
 import { frontendOf } from './world.ts';
@@ -41,7 +41,7 @@ class FakeWorker implements Child {
     this.exit('was terminated by SIGKILL');
   }
 
-  say(message: unknown): void {
+  say(message: FromWorker): void {
     this.#onMessage(message);
   }
 
@@ -461,23 +461,4 @@ suite('stop()', () => {
 
     assert.equal(world.cleared, 1);
   });
-});
-
-test('an invalid worker message is logged and ignored', async () => {
-  const world = new World();
-  await world.begin(API);
-  const before = world.controller.view();
-  for (const message of [
-    null,
-    'hello',
-    { kind: 'report' },
-    { kind: 'report', frontends: [{ name: 'api' }] },
-    { kind: 'log', level: 'panic', event: 'x', fields: {} },
-    { kind: 'surprise' },
-  ]) {
-    world.worker.say(message);
-  }
-
-  assert.deepEqual(world.controller.view(), before);
-  assert.equal(world.log.filter((line) => line.startsWith('lb.bad-message')).length, 6);
 });

@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
 import type { HealthCheck } from '../../../src/lb/ports.ts';
 import { createHealthCheckHost, isLight } from '../../../src/lb/worker/health-check-worker.ts';
-import { type BackendReport, parseFromWorker } from '../../../src/lb/worker/protocol.ts';
+import type { BackendReport, FromWorker } from '../../../src/lb/worker/protocol.ts';
 import { threadHost } from '../../../src/process/thread-host.ts';
 import { patienceMs, until } from '../../lab/harness/clock.ts';
 import { Backend, frontendOf, TCP_CHECK } from './world.ts';
@@ -28,8 +28,7 @@ async function stage(t: TestContext, spawnThread = threadHost(entry).spawn) {
   });
   const seen: BackendReport[] = [];
   worker.onMessage((raw) => {
-    const message = parseFromWorker(raw);
-    assert.ok('kind' in message);
+    const message = raw as FromWorker;
     if (message.kind === 'report') seen.push(...message.frontends.flatMap((it) => it.backends));
   });
   const assign = (healthCheck: HealthCheck): void => {
