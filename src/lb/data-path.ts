@@ -2,7 +2,6 @@
  * Selects a frontend's data path: resolves `auto` for this host, and rejects unsupported requests
  * with a reason.
  */
-import { unreachable } from '../base/assert.ts';
 import { hostPort, ipFamily } from '../base/ip.ts';
 import type { DataPath, DesiredFrontend, Forwarder, IpForwarding } from './ports.ts';
 
@@ -39,23 +38,9 @@ export interface HostPaths extends Partial<Pick<IpForwarding, 'missingSysctl'>> 
 
 /** Why this combination is unsupported, or null. */
 export function unsupportedDataPath({ dataPath, scheduler }: Asked): string | null {
-  switch (dataPath) {
-    case 'none':
-    case 'auto':
-    case 'proxy':
-    case 'http':
-      return null;
-    case 'nftables':
-      if (scheduler !== 'least-connections') return null;
-      return 'dataPath nftables does not support least-connections: use auto or proxy';
-    case 'relay':
-      if (scheduler !== 'least-connections') return null;
-      return 'dataPath relay does not support least-connections: use auto or proxy';
-    case 'ipvs':
-      return null;
-    default:
-      return unreachable(dataPath);
-  }
+  if (scheduler !== 'least-connections') return null;
+  if (dataPath !== 'nftables' && dataPath !== 'relay') return null;
+  return `dataPath ${dataPath} does not support least-connections: use auto or proxy`;
 }
 
 /**
