@@ -54,8 +54,14 @@ export function createPicker(scheduler: Scheduler, candidates: readonly Candidat
 
 /**
  * Returns a picker with these candidates, which continues from the same position in the rotation.
+ * With another `scheduler`, it starts afresh.
  */
-export function withCandidates(picker: Picker, candidates: readonly Candidate[]): Picker {
+export function withCandidates(
+  picker: Picker,
+  candidates: readonly Candidate[],
+  scheduler = picker.scheduler,
+): Picker {
+  if (scheduler !== picker.scheduler) return createPicker(scheduler, candidates);
   const ordered = candidates.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   assert(
     ordered.every((candidate) => candidate.weight > 0),

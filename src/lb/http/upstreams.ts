@@ -11,7 +11,7 @@ import type { ConnectFailure } from '../health/health.ts';
 import type { TrustOptions } from '../health/tls-trust.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
 import type { ProxyBackend, ProxyPlan } from '../tcp/messages.ts';
-import { CONNECT_TIMEOUT_MS, FINAL_CONNECT_TIMEOUT_MS, LOCAL_ERRORS } from '../tcp/proxy.ts';
+import { CONNECT_TIMEOUT_MS, connectFailure, FINAL_CONNECT_TIMEOUT_MS } from '../tcp/proxy.ts';
 
 export interface UpstreamDeps {
   readonly clock: Clock;
@@ -56,10 +56,7 @@ export class Upstreams {
 
   plan({ scheduler, backends }: ProxyPlan): void {
     this.#targets = new Map(backends.map((backend) => [backend.name, backend]));
-    const { candidates } = this.#picker;
-    const same = this.#picker.scheduler === scheduler;
-    const picker = same ? this.#picker : createPicker(scheduler, candidates);
-    this.#picker = withCandidates(picker, backends);
+    this.#picker = withCandidates(this.#picker, backends, scheduler);
   }
 
   loads(): ReadonlyMap<string, { readonly open: number; readonly total: number }> {
@@ -173,14 +170,8 @@ export class Upstreams {
     // unhandled. The code that then uses the socket learns of the error from the close event.
     socket.on('error', (error) => {
       timer.cancel();
-      resolve(failureOf(error));
+      resolve(connectFailure(errorCode(error) ?? error.message));
     });
     return promise;
   }
-}
-
-function failureOf(error: Error): ConnectFailure {
-  const reason = errorCode(error) ?? error.message;
-  if (LOCAL_ERRORS.has(reason)) return { kind: 'local', reason };
-  return { kind: reason === 'ETIMEDOUT' ? 'timeout' : 'refused', reason };
 }

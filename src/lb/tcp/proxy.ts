@@ -65,7 +65,7 @@ const NEWS = Readiness.readable | Readiness.failed | Readiness.over | Readiness.
 const LISTENER_TAG = 0;
 
 /** Errors of this host, which say nothing about the backend. */
-export const LOCAL_ERRORS: ReadonlySet<string> = new Set([
+const LOCAL_ERRORS: ReadonlySet<string> = new Set([
   'EMFILE',
   'ENFILE',
   'ENOBUFS',
@@ -183,10 +183,7 @@ export class TcpProxyEngine {
     proxy.targets = targets;
     proxy.allows = sourceCheck(plan.allowedSources);
     proxy.header = plan.header;
-    const { scheduler, candidates } = proxy.picker;
-    const same = scheduler === plan.scheduler;
-    const picker = same ? proxy.picker : createPicker(plan.scheduler, candidates);
-    proxy.picker = withCandidates(picker, plan.backends);
+    proxy.picker = withCandidates(proxy.picker, plan.backends, plan.scheduler);
   }
 
   open(id: number, listener: Fd): void {
@@ -397,7 +394,7 @@ export class TcpProxyEngine {
         this.#wait(connection, fd, choice.final ? FINAL_CONNECT_TIMEOUT_MS : CONNECT_TIMEOUT_MS);
         return;
       }
-      this.#failed(connection, this.#failureOf(-fd));
+      this.#failed(connection, connectFailure(this.#sockets.nameOf(-fd)));
     }
   }
 
@@ -425,12 +422,6 @@ export class TcpProxyEngine {
     this.#reportProxy(proxy);
     this.#count(proxy);
     this.#deps.notify({ kind: 'failed', proxy: proxy.id, backend: name, failure });
-  }
-
-  #failureOf(errno: number): ConnectFailure {
-    const reason = this.#sockets.nameOf(errno);
-    if (LOCAL_ERRORS.has(reason)) return { kind: 'local', reason };
-    return { kind: reason === 'ETIMEDOUT' ? 'timeout' : 'refused', reason };
   }
 
   #onReady(connection: Connection, fd: Fd, readiness: number): void {
@@ -461,7 +452,7 @@ export class TcpProxyEngine {
     const isSuspect = (readiness & (Readiness.failed | Readiness.over)) !== 0;
     const errno = isSuspect ? this.#sockets.failure(upstream.fd) : 0;
     if (errno !== 0) {
-      this.#failed(connection, this.#failureOf(errno));
+      this.#failed(connection, connectFailure(this.#sockets.nameOf(errno)));
       this.#attempt(connection);
       return;
     }
@@ -592,4 +583,10 @@ export class TcpProxyEngine {
     }
     if (proxy.left && proxy.connections.size === 0) this.#proxies.delete(proxy.id);
   }
+}
+
+/** Classifies a failed connect by the name of its error, such as `ECONNREFUSED`. */
+export function connectFailure(reason: string): ConnectFailure {
+  if (LOCAL_ERRORS.has(reason)) return { kind: 'local', reason };
+  return { kind: reason === 'ETIMEDOUT' ? 'timeout' : 'refused', reason };
 }

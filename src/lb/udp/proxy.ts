@@ -84,10 +84,7 @@ export class UdpProxy implements FrontendProxy {
   plan({ scheduler, backends, allowedSources }: ProxyPlan): void {
     this.#allows = sourceCheck(allowedSources);
     this.#targets = new Map(backends.map((backend) => [backend.name, backend]));
-    const { candidates } = this.#picker;
-    const same = this.#picker.scheduler === scheduler;
-    const picker = same ? this.#picker : createPicker(scheduler, candidates);
-    this.#picker = withCandidates(picker, backends);
+    this.#picker = withCandidates(this.#picker, backends, scheduler);
   }
 
   open(fd: Fd): void {
