@@ -183,10 +183,7 @@ export interface FrontendView {
 }
 
 /** What one frontend did on this host since the agent started. */
-export interface FrontendCounters {
-  readonly name: string;
-  /** Clients connected now. */
-  readonly clients: number;
+export interface ProxyCounters {
   readonly accepted: number;
   /** Accepted, then reset because no backend could be connected. */
   readonly unserved: number;
@@ -194,6 +191,12 @@ export interface FrontendCounters {
   readonly overLimit: number;
   /** Failed attempts to connect to a backend. Most are retried on the next backend. */
   readonly connectFailures: number;
+}
+
+export interface FrontendCounters extends ProxyCounters {
+  readonly name: string;
+  /** Clients connected now. */
+  readonly clients: number;
 }
 
 export interface LbCounters {

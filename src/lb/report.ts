@@ -1,5 +1,6 @@
 /** Merges several workers' reports of one frontend. */
-import type { ProxyCounters } from './tcp/messages.ts';
+
+import type { ProxyCounters } from './ports.ts';
 import type { BackendReport, FrontendReport } from './worker/protocol.ts';
 
 /**
@@ -25,7 +26,7 @@ export function mergedReport(reports: readonly FrontendReport[]): FrontendReport
   };
 }
 
-function addCounters(left: ProxyCounters, right: ProxyCounters): ProxyCounters {
+export function addCounters(left: ProxyCounters, right: ProxyCounters): ProxyCounters {
   return {
     accepted: left.accepted + right.accepted,
     unserved: left.unserved + right.unserved,

@@ -3,10 +3,10 @@
  * increasing.
  */
 
-import type { ProxyCounters } from './tcp/messages.ts';
+import type { ProxyCounters } from './ports.ts';
+import { addCounters } from './report.ts';
+import { NO_COUNTERS } from './tcp/messages.ts';
 import type { FrontendReport } from './worker/protocol.ts';
-
-const ZERO: ProxyCounters = { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 };
 
 export class Tally {
   /** The counts of the kernel and of exited workers, by frontend and by backend. */
@@ -25,7 +25,7 @@ export class Tally {
 
   /** Adds the connections that a kernel path has forwarded to a backend since the last reading. */
   addKernelConnections(frontend: string, backend: string, connections: number): void {
-    const before = this.#frontends.get(frontend) ?? ZERO;
+    const before = this.#frontends.get(frontend) ?? NO_COUNTERS;
     this.#frontends.set(frontend, { ...before, accepted: before.accepted + connections });
     this.#add(frontend, backend, connections);
   }
@@ -40,14 +40,8 @@ export class Tally {
    * worker's `report`.
    */
   counters(frontend: string, report: FrontendReport | undefined): ProxyCounters {
-    const before = this.#frontends.get(frontend) ?? ZERO;
-    const now = report?.counters ?? ZERO;
-    return {
-      accepted: before.accepted + now.accepted,
-      unserved: before.unserved + now.unserved,
-      overLimit: before.overLimit + now.overLimit,
-      connectFailures: before.connectFailures + now.connectFailures,
-    };
+    const before = this.#frontends.get(frontend) ?? NO_COUNTERS;
+    return addCounters(before, report?.counters ?? NO_COUNTERS);
   }
 
   /**

@@ -18,7 +18,7 @@ import type { Logger } from '../../base/log.ts';
 import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import { trustReader } from '../health/tls-trust.ts';
 import type { HttpOptions, IdleLimit } from '../ports.ts';
-import type { ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
+import { NO_COUNTERS, type ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 import { HttpClient } from './client.ts';
@@ -72,12 +72,7 @@ export class HttpProxy implements FrontendProxy {
   #certificate: { readonly cert: string; readonly key: string } | null = null;
   #reread: Timer | null = null;
   #allows: SourceCheck | null = null;
-  readonly #counters: { -readonly [name in keyof ProxyCounters]: number } = {
-    accepted: 0,
-    unserved: 0,
-    overLimit: 0,
-    connectFailures: 0,
-  };
+  readonly #counters = { ...NO_COUNTERS };
 
   constructor(events: ProxyEvents, deps: HttpProxyDeps) {
     const { clock, options, readFile, tune } = deps;

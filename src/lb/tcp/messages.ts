@@ -3,7 +3,7 @@
  * messages need no validation.
  */
 import type { ConnectFailure } from '../health/health.ts';
-import type { IdleLimit, ProxyProtocol, Scheduler } from '../ports.ts';
+import type { IdleLimit, ProxyCounters, ProxyProtocol, Scheduler } from '../ports.ts';
 import type { Candidate } from '../scheduler.ts';
 import type { Fd } from './sockets.ts';
 
@@ -68,17 +68,6 @@ export type FromProxy =
   /** Some of a proxy's counts have changed. */
   | { readonly kind: 'counts'; readonly proxy: number; readonly counts: ProxyCounts };
 
-export interface ProxyCounters {
-  /** Clients that were accepted. */
-  readonly accepted: number;
-  /** Of those, clients that were reset because no backend could be connected. */
-  readonly unserved: number;
-  /** Of those, clients that were reset because of the process's connection limit. */
-  readonly overLimit: number;
-  /** Attempts to connect to a backend that failed. */
-  readonly connectFailures: number;
-}
-
 export interface ProxyCounts {
   /** Clients that are connected now, served or waiting for a backend. */
   readonly clients: number;
@@ -87,9 +76,12 @@ export interface ProxyCounts {
   readonly backends: ReadonlyMap<string, { readonly open: number; readonly total: number }>;
 }
 
-/** The counts of a proxy that has had no client. */
-export const NO_COUNTS: ProxyCounts = {
-  clients: 0,
-  counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
-  backends: new Map(),
+export const NO_COUNTERS: ProxyCounters = {
+  accepted: 0,
+  unserved: 0,
+  overLimit: 0,
+  connectFailures: 0,
 };
+
+/** The counts of a proxy that has had no client. */
+export const NO_COUNTS: ProxyCounts = { clients: 0, counters: NO_COUNTERS, backends: new Map() };

@@ -12,10 +12,10 @@ import { defined } from '../../base/assert.ts';
 import type { Clock, Millis } from '../../base/clock.ts';
 import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import type { ConnectFailure } from '../health/health.ts';
-import type { IdleLimit } from '../ports.ts';
+import type { IdleLimit, ProxyCounters } from '../ports.ts';
 import { proxyHeader } from '../proxy-protocol.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
-import type { FromProxy, ProxyBackend, ProxyCounters, ProxyPlan } from './messages.ts';
+import { type FromProxy, NO_COUNTERS, type ProxyBackend, type ProxyPlan } from './messages.ts';
 import { PipePool } from './pipe-pool.ts';
 import {
   flush,
@@ -275,7 +275,7 @@ export class TcpProxyEngine {
       header: undefined,
       loads: new Map(),
       connections: new Set(),
-      counters: { accepted: 0, unserved: 0, overLimit: 0, connectFailures: 0 },
+      counters: { ...NO_COUNTERS },
       queuedSince: null,
       changed: false,
       left: false,

@@ -16,7 +16,7 @@ import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { errorCode } from '../../base/errors.ts';
 import { type SourceCheck, sourceCheck } from '../allowed-sources.ts';
 import { createPicker, type Picker, pick, withCandidates } from '../scheduler.ts';
-import type { ProxyBackend, ProxyCounters, ProxyPlan } from '../tcp/messages.ts';
+import { NO_COUNTERS, type ProxyBackend, type ProxyPlan } from '../tcp/messages.ts';
 import type { Fd } from '../tcp/sockets.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 
@@ -67,12 +67,7 @@ export class UdpProxy implements FrontendProxy {
   /** The finished flows among `#flows`, longest idle first. */
   readonly #finished = new Set<Flow>();
   readonly #loads = new Map<string, { open: number; total: number }>();
-  readonly #counters: { -readonly [name in keyof ProxyCounters]: number } = {
-    accepted: 0,
-    unserved: 0,
-    overLimit: 0,
-    connectFailures: 0,
-  };
+  readonly #counters = { ...NO_COUNTERS };
   #sweep: Timer | null = null;
   #allows: SourceCheck | null = null;
 

@@ -4,8 +4,7 @@
  */
 
 import type { ConnectFailure, Health } from '../health/health.ts';
-import type { BackendView, Contact, DesiredFrontend, IdleLimit } from '../ports.ts';
-import type { ProxyCounters } from '../tcp/messages.ts';
+import type { BackendView, Contact, DesiredFrontend, IdleLimit, ProxyCounters } from '../ports.ts';
 
 /** A frontend that the worker is to run. */
 export interface Assignment {
