@@ -3,6 +3,7 @@
  * message takes effect before any client that connects after it.
  */
 import { assert } from '../../base/assert.ts';
+import { Requests } from '../../process/requests.ts';
 import type { FrontendProxy, ProxyEvents } from '../worker/proxy.ts';
 import type { FromProxy, ToProxy } from './messages.ts';
 import type { Fd } from './sockets.ts';
@@ -26,9 +27,8 @@ export class ProxyLink {
   readonly #thread: ProxyThread;
   readonly #proxies = new Map<number, ProxyEvents>();
   #lastId = 0;
-  /** The callbacks of pending `end-idle` requests. */
-  readonly #waiting = new Map<number, (connections: number) => void>();
-  #lastRequestId = 0;
+  /** The pending `end-idle` requests. */
+  readonly #requests = new Requests<number>();
 
   constructor(thread: ProxyThread) {
     this.#thread = thread;
@@ -54,11 +54,9 @@ export class ProxyLink {
       resetClients: () => post({ kind: 'reset', proxy }),
       resetBackend: (backend) => post({ kind: 'reset-backend', proxy, backend }),
       endIdle: (backend, limit) =>
-        new Promise((resolve) => {
-          const requestId = ++this.#lastRequestId;
-          this.#waiting.set(requestId, resolve);
-          post({ kind: 'end-idle', proxy, backend, limit, requestId });
-        }),
+        this.#requests.request((requestId) =>
+          post({ kind: 'end-idle', proxy, backend, limit, requestId }),
+        ),
       leave: () => {
         if (!isLeft) post({ kind: 'leave', proxy });
         isLeft = true;
@@ -73,8 +71,7 @@ export class ProxyLink {
 
   #heard(message: FromProxy): void {
     if (message.kind === 'ended') {
-      this.#waiting.get(message.requestId)?.(message.connections);
-      this.#waiting.delete(message.requestId);
+      this.#requests.settle(message.requestId, message.connections);
       return;
     }
     const events = this.#proxies.get(message.proxy);
