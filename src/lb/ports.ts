@@ -3,6 +3,7 @@
  * does not know the leader or the VIP holder.
  */
 import type { Millis } from '../base/clock.ts';
+import type { AddressPort } from '../base/ip.ts';
 
 export type Protocol = 'tcp' | 'udp';
 export type DataPath = 'auto' | 'relay' | 'nftables' | 'ipvs' | 'proxy' | 'http' | 'none';
@@ -362,6 +363,9 @@ export interface IdleLimit {
   readonly silentMs: number;
 }
 
+/** What a frontend's clients connect to. */
+export type FrontendEndpoint = Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
+
 /**
  * Forwards VIP traffic in the kernel. Callers state the desired plans, and may repeat a call
  * without harm. The plans take effect only on the host that has the VIP.
@@ -373,18 +377,11 @@ export interface Forwarder {
   /** Installs exactly these plans. Established connections are unaffected. */
   set(plans: readonly ForwardPlan[]): Promise<void>;
   /** Ends the established connections to a backend that does not answer; returns how many. */
-  resetBackend(
-    frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
-    backend: Pick<ForwardBackend, 'address' | 'port'>,
-  ): Promise<number>;
+  resetBackend(frontend: FrontendEndpoint, backend: AddressPort): Promise<number>;
   /**
    * Resets idle connections to a live backend at both ends, longest idle first; returns how many.
    */
-  endIdle(
-    frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
-    backend: Pick<ForwardBackend, 'address' | 'port'>,
-    limit: IdleLimit,
-  ): Promise<number>;
+  endIdle(frontend: FrontendEndpoint, backend: AddressPort, limit: IdleLimit): Promise<number>;
   /**
    * Ends all connections of a VIP that has left this host, so that their clients are reset with
    * their next packet; returns how many.
@@ -445,19 +442,25 @@ export type ReturnProbe = (
 
 /** TCP handshakes that this host relayed to one backend while it held the VIP. */
 export interface Handshakes {
+  /** A SYN that the relay then passes on to another member is subtracted again. */
   readonly started: number;
   readonly completed: number;
+}
+
+/** `member` is an IP address. */
+export type MemberHandshakes = Handshakes & { readonly member: string };
+
+export interface UnansweredHandshake {
+  readonly client: string;
+  readonly member: string;
+  readonly firstAgoMs: Millis;
+  readonly lastAgoMs: Millis;
 }
 
 /** Recent handshakes by client. `client` and `member` are IP addresses. */
 export interface HandshakeDetails {
   /** Connections whose client has repeated its SYN and sent nothing else. */
-  readonly unanswered: readonly {
-    readonly client: string;
-    readonly member: string;
-    readonly firstAgoMs: Millis;
-    readonly lastAgoMs: Millis;
-  }[];
+  readonly unanswered: readonly UnansweredHandshake[];
   /** When each client last acknowledged or reset a SYN-ACK from each member. */
   readonly answered: readonly {
     readonly client: string;
@@ -468,10 +471,8 @@ export interface HandshakeDetails {
 
 /** The relay program's record of client handshakes. */
 export interface HandshakeSource {
-  handshakeCounts(
-    frontend: Pick<ForwardPlan, 'address' | 'port'>,
-  ): readonly (Handshakes & { readonly member: string })[];
-  handshakeDetails(frontend: Pick<ForwardPlan, 'address' | 'port'>): HandshakeDetails;
+  handshakeCounts(frontend: AddressPort): readonly MemberHandshakes[];
+  handshakeDetails(frontend: AddressPort): HandshakeDetails;
 }
 
 /** The relay works between this host and a member, but the member accepts no new connections. */
@@ -487,20 +488,13 @@ export interface SelfTest<Other = never> {
    * Connects to a remote backend through the data path, as a client would. Resolves with null on
    * success, or with the reason for the failure. Never rejects.
    */
-  run(
-    backend: { readonly address: string; readonly port: number },
-    way: Path,
-  ): Promise<string | null | Other>;
+  run(backend: AddressPort, way: Path): Promise<string | null | Other>;
   /**
    * Why some clients of `vip` would get no reply from one of these backends although {@link run}
    * succeeds: source-based routes, or rules that match interfaces. Null if no cause is found. Never
    * rejects.
    */
-  detour?(
-    vip: string,
-    backends: readonly { readonly address: string; readonly port: number }[],
-    isUdp?: boolean,
-  ): Promise<string | null>;
+  detour?(vip: string, backends: readonly AddressPort[], isUdp?: boolean): Promise<string | null>;
   /**
    * Checks whether the kernel path would bypass this host's firewall. The input firewall does not
    * see forwarded packets, so if it restricts `port`, the path would admit clients that it blocks.
@@ -511,10 +505,7 @@ export interface SelfTest<Other = never> {
   /** The input chain that drops every UDP client of `vip` and `port`, or null. Never rejects. */
   blocksUdp?(vip: string, port: number): Promise<string | null>;
   /** Describes an input rule that DNAT from `vip` to `backend` bypasses, or null. Never rejects. */
-  bypassesFirewall?(
-    vip: Pick<ForwardPlan, 'address' | 'port'>,
-    backend: Pick<ForwardBackend, 'address' | 'port'>,
-  ): Promise<string | null>;
+  bypassesFirewall?(vip: AddressPort, backend: AddressPort): Promise<string | null>;
   /** Whether this host has a route to an address. */
   hasRoute?(address: string): boolean;
   /** Ends a test in progress. Nothing of it is left in the kernel once this has settled. */

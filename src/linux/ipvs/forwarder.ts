@@ -21,6 +21,7 @@ import type {
   ForwardCount,
   Forwarder,
   ForwardPlan,
+  FrontendEndpoint,
   IdleLimit,
 } from '../../lb/ports.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
@@ -51,10 +52,9 @@ const IDLE_TCP_SECONDS = 432_000;
  */
 const SELF_TEST_ELEMENTS_MAX = 32_768;
 
-type Frontend = Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
-
 const familyOf = (address: string): 4 | 6 => defined(ipFamily(address), 'the family of an address');
-const keyOf = ({ address, port, protocol }: Frontend): string => `${address} ${protocol} ${port}`;
+const keyOf = ({ address, port, protocol }: FrontendEndpoint): string =>
+  `${address} ${protocol} ${port}`;
 const selfTestKeyOf = (family: 4 | 6): string => `self-test ${family}`;
 const serviceKey = (a: IpvsServiceKey): string => `${a.family} ${a.mark}`;
 
@@ -202,14 +202,14 @@ class IpvsForwarder implements VirtualServerForwarder {
    * Removing the destination resets a client only when it next sends, which takes long if it is
    * idle or has backed off. So TCP connections are first reset one by one, as far as that succeeds.
    */
-  async resetBackend(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
+  async resetBackend(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
     const all = { silentMs: 0, connections: Number.POSITIVE_INFINITY };
     const isTcp = frontend.protocol === 'tcp';
     const ended = isTcp ? await this.endIdle(frontend, backend, all).catch(() => 0) : 0;
     return Math.max(ended, await this.#removeDestination(frontend, backend));
   }
 
-  #removeDestination(frontend: Frontend, backend: IpvsDestKey): Promise<number> {
+  #removeDestination(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
     return this.#inTurn(async () => {
       const servers = this.#open();
       const mark = this.#marks.get(keyOf(frontend));
@@ -231,7 +231,11 @@ class IpvsForwarder implements VirtualServerForwarder {
    * open after the reset, until the backend's destination is removed. That removal follows the call
    * that resets the last connections.
    */
-  async endIdle(frontend: Frontend, backend: IpvsDestKey, limit: IdleLimit): Promise<number> {
+  async endIdle(
+    frontend: FrontendEndpoint,
+    backend: IpvsDestKey,
+    limit: IdleLimit,
+  ): Promise<number> {
     const isUsed = (): boolean =>
       this.#plans.some(
         (each) =>
@@ -493,7 +497,10 @@ class IpvsForwarder implements VirtualServerForwarder {
  * The number of a destination's open connections. UDP has no established state, so IPVS reports all
  * UDP connections as inactive, and they must be included.
  */
-function openConnections({ active, inactive }: IpvsDestRow, { protocol }: Frontend): number {
+function openConnections(
+  { active, inactive }: IpvsDestRow,
+  { protocol }: FrontendEndpoint,
+): number {
   return protocol === 'udp' ? active + inactive : active;
 }
 

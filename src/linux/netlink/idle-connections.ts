@@ -7,7 +7,9 @@
  * provokes a TCP segment in reply (a *nudge*, see nudge.ts). This host answers that segment with a
  * reset.
  */
-import type { ForwardBackend, ForwardPlan, IdleLimit } from '../../lb/ports.ts';
+
+import type { AddressPort } from '../../base/ip.ts';
+import type { FrontendEndpoint, IdleLimit } from '../../lb/ports.ts';
 import { readSetting } from '../host/sysctls.ts';
 import { nudge } from '../packets/nudge.ts';
 import type { Connection, Conntrack } from './conntrack.ts';
@@ -16,8 +18,8 @@ import { SocketDiag } from './socket-diag.ts';
 const TIMEOUT = 'net/netfilter/nf_conntrack_tcp_timeout';
 
 export interface IdleConnections {
-  readonly frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>;
-  readonly backend: Pick<ForwardBackend, 'address' | 'port'>;
+  readonly frontend: FrontendEndpoint;
+  readonly backend: AddressPort;
   readonly limit: IdleLimit;
   /**
    * Whether connections whose ends are both on other hosts may be reset too. For that, this host

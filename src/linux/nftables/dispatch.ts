@@ -6,10 +6,8 @@
  * frontends for each address family. Only packets that match a set enter the chain, so all other
  * traffic costs just one lookup.
  */
-import type { ForwardPlan } from '../../lb/ports.ts';
+import type { FrontendEndpoint } from '../../lb/ports.ts';
 import { declareSet, endpointKey } from './sets.ts';
-
-export type Frontend = Pick<ForwardPlan, 'address' | 'protocol' | 'port'>;
 
 /**
  * Declares the dispatcher's chain and sets, for use in a table's body. If they exist already, they
@@ -30,11 +28,11 @@ export function enterDispatcher(name: string): string {
 `;
 }
 
-export function elementOf({ address, protocol, port }: Frontend): string {
+export function elementOf({ address, protocol, port }: FrontendEndpoint): string {
   return `${address} . ${protocol} . ${port}`;
 }
 
-export function dispatchRule({ address, protocol, port }: Frontend, chain: string): string {
+export function dispatchRule({ address, protocol, port }: FrontendEndpoint, chain: string): string {
   const ip = address.includes(':') ? 'ip6' : 'ip';
   return `${ip} daddr ${address} ${protocol} dport ${port} goto ${chain}`;
 }

@@ -6,12 +6,13 @@
 import { spawnSync } from 'node:child_process';
 import type { Millis } from '../../base/clock.ts';
 import { errorCode, OperatingError } from '../../base/errors.ts';
+import type { AddressPort } from '../../base/ip.ts';
 import { serial } from '../../base/serial.ts';
 import type {
-  ForwardBackend,
   ForwardCount,
   Forwarder,
   ForwardPlan,
+  FrontendEndpoint,
   IdleLimit,
   Protocol,
 } from '../../lb/ports.ts';
@@ -111,8 +112,8 @@ export class NftForwarder implements Forwarder {
   }
 
   async resetBackend(
-    { address, port, protocol }: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
-    backend: { readonly address: string; readonly port: number },
+    { address, port, protocol }: FrontendEndpoint,
+    backend: AddressPort,
   ): Promise<number> {
     this.#listed = null;
     const ended = await this.#conntrack.end(address, protocol, ({ to, answers, state }) => {
@@ -134,11 +135,7 @@ export class NftForwarder implements Forwarder {
     return ended.length;
   }
 
-  endIdle(
-    frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
-    backend: Pick<ForwardBackend, 'address' | 'port'>,
-    limit: IdleLimit,
-  ): Promise<number> {
+  endIdle(frontend: FrontendEndpoint, backend: AddressPort, limit: IdleLimit): Promise<number> {
     this.#listed = null;
     // Connections between other hosts are reset by a segment from the VIP (a nudge), which only the
     // holder may send. That is never done for the table of the `relay` data path. There, another
@@ -384,10 +381,7 @@ function isSame(one: Endpoint, other: Endpoint): boolean {
   return one.address === other.address && one.port === other.port;
 }
 
-function keyOf(
-  { address, protocol, port }: Pick<ForwardPlan, 'address' | 'protocol' | 'port'>,
-  backend: { readonly address: string; readonly port: number },
-): string {
+function keyOf({ address, protocol, port }: FrontendEndpoint, backend: AddressPort): string {
   return `${address} ${protocol} ${port} ${backend.address} ${backend.port}`;
 }
 

@@ -11,14 +11,8 @@
  */
 import { hostPort, ipFamily } from '../../base/ip.ts';
 import type { slotsOf } from '../../lb/kernel/slots.ts';
-import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
-import {
-  declareDispatcher,
-  dispatchRule,
-  elementOf,
-  enterDispatcher,
-  type Frontend,
-} from './dispatch.ts';
+import type { ForwardBackend, ForwardPlan, FrontendEndpoint } from '../../lb/ports.ts';
+import { declareDispatcher, dispatchRule, elementOf, enterDispatcher } from './dispatch.ts';
 import { TABLE } from './nft.ts';
 import { RETRY_CHAIN, retryChains, retryRule } from './retry-rules.ts';
 import { ADDRESS_TYPE, declareSet, endpointKey } from './sets.ts';
@@ -165,17 +159,17 @@ export function forwardRules(
   return { chains, counters, sets, dispatchers };
 }
 
-export function familyOf({ address }: Frontend): 4 | 6 {
+export function familyOf({ address }: FrontendEndpoint): 4 | 6 {
   return ipFamily(address) === 4 ? 4 : 6;
 }
 
-export function chainOf(plan: Frontend): string {
+export function chainOf(plan: FrontendEndpoint): string {
   return `to${familyOf(plan)}_${worded(plan.address)}_${plan.protocol}_${plan.port}`;
 }
 
 /** The name of the counter of a frontend's connections to a backend. */
 export function counterOf(
-  plan: Frontend,
+  plan: FrontendEndpoint,
   { address, port }: Pick<ForwardBackend, 'address' | 'port'>,
 ): string {
   return `${chainOf(plan)}_${worded(address)}_${port}`;
@@ -185,7 +179,7 @@ export function counterOf(
  * The name of the counter of a frontend's connections that a backend has refused, and that were
  * left to try another backend (retry-rules.ts).
  */
-export function retryCounterOf(plan: Frontend): string {
+export function retryCounterOf(plan: FrontendEndpoint): string {
   return `${chainOf(plan)}_retried`;
 }
 

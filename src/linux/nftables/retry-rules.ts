@@ -13,7 +13,7 @@
  * frontend that retries has one rule, which only such resets reach. When the rule's counter rises,
  * the agent looks for the backend that refuses (lb/kernel/refusals.ts).
  */
-import type { Frontend } from './dispatch.ts';
+import type { FrontendEndpoint } from '../../lb/ports.ts';
 
 /** The chain with a {@link retryRule} for each frontend. */
 export const RETRY_CHAIN = 'retried';
@@ -23,7 +23,7 @@ const PRIORITY = 101;
 
 const IS_REFUSAL = 'tcp flags & rst == rst ct direction reply ct status dnat ct status dying';
 
-export function retryRule({ address, port }: Frontend, counter: string): string {
+export function retryRule({ address, port }: FrontendEndpoint, counter: string): string {
   const ip = address.includes(':') ? 'ip6' : 'ip';
   return `${ip} saddr ${address} tcp sport ${port} counter name "${counter}" drop`;
 }

@@ -7,10 +7,19 @@
  */
 import { type Millis, systemClock } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
+import type { AddressPort } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
 import { inSlices, mapping, type Work } from '../../base/slices.ts';
 import type { OrderedMember } from '../../lb/kernel/orders.ts';
-import type { ForwardCount, Forwarder, ForwardPlan, RelayMember } from '../../lb/ports.ts';
+import type {
+  ForwardCount,
+  Forwarder,
+  ForwardPlan,
+  FrontendEndpoint,
+  HandshakeDetails,
+  MemberHandshakes,
+  RelayMember,
+} from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
 import { interfaceIndex } from '../libc.ts';
@@ -22,7 +31,6 @@ import { NftForwarder } from '../nftables/forwarder.ts';
 import type { SlotsOf } from '../nftables/forwarding-rules.ts';
 import { tableExists } from '../nftables/nft.ts';
 import { disableBrokenEarlyDemux } from './early-demux.ts';
-import type { HandshakeCount, HandshakeDetails } from './handshakes.ts';
 import { FrontendFlag, type ProbeCounts, SLOTS } from './layout.ts';
 import { Relay, type RelayEnd } from './relay.ts';
 import { type HostedPlan, RELAY_TABLE, refusesClients, relayTable } from './rules.ts';
@@ -315,10 +323,7 @@ export class RelayForwarder implements Forwarder {
     return { address, port, members, orders, own: server, flags, allowedSources };
   }
 
-  resetBackend(
-    frontend: Pick<ForwardPlan, 'address' | 'port' | 'protocol'>,
-    backend: Pick<RelayMember, 'address' | 'port'>,
-  ): Promise<number> {
+  resetBackend(frontend: FrontendEndpoint, backend: AddressPort): Promise<number> {
     return this.#rules.resetBackend(frontend, backend);
   }
 
@@ -360,7 +365,7 @@ export class RelayForwarder implements Forwarder {
     return this.#loaded?.probeCounts() ?? { forwarded: 0, declined: 0 };
   }
 
-  handshakeCounts(frontend: Endpoint): readonly HandshakeCount[] {
+  handshakeCounts(frontend: Endpoint): readonly MemberHandshakes[] {
     return this.#loaded?.handshakes.counts(frontend) ?? [];
   }
 
@@ -398,7 +403,7 @@ function orderedMembers({ scheduler, relay }: HostedPlan): readonly OrderedMembe
   }));
 }
 
-function keyOf({ address, port }: Pick<ForwardPlan, 'address' | 'port'>): string {
+function keyOf({ address, port }: AddressPort): string {
   return `${address} ${port}`;
 }
 

@@ -3,42 +3,16 @@
  * handshakes with each member's backend (handshakes.h).
  */
 import type { Millis } from '../../base/clock.ts';
+import type { HandshakeDetails, MemberHandshakes, UnansweredHandshake } from '../../lb/ports.ts';
 import { deleteFromMap, lookUpMap, readMap, updateMap } from '../bpf/syscall.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
 import { monotonicNow } from '../process/clock.ts';
 import { backendKey, decodeAddress, endpointKey, HandshakeField, SizeOf } from './layout.ts';
 import { MAP_SHAPES, type RelayMaps } from './maps.ts';
 
-export interface HandshakeCount {
-  /** The member's address. */
-  readonly member: string;
-  /**
-   * The number of handshakes that began at this member. A SYN that the relay then passes on to
-   * another member is subtracted again.
-   */
-  readonly started: number;
-  readonly completed: number;
-}
-
-/** A handshake whose SYN the client has retransmitted. */
-export interface UnansweredHandshake {
-  readonly client: string;
-  readonly member: string;
-  readonly syns: number;
-  readonly firstAgoMs: Millis;
-  readonly lastAgoMs: Millis;
-}
-
-/** The latest handshake in which a member's SYN-ACK has reached a client. */
-export interface AnsweredHandshake {
-  readonly client: string;
-  readonly member: string;
-  readonly agoMs: Millis;
-}
-
-export interface HandshakeDetails {
-  readonly unanswered: readonly UnansweredHandshake[];
-  readonly answered: readonly AnsweredHandshake[];
+/** The port's details, and how many SYNs each unanswered client has sent. */
+interface CountedDetails extends HandshakeDetails {
+  readonly unanswered: readonly (UnansweredHandshake & { readonly syns: number })[];
 }
 
 export interface CountedBackend {
@@ -90,7 +64,7 @@ export class Handshakes {
     }
   }
 
-  counts(frontend: Endpoint): readonly HandshakeCount[] {
+  counts(frontend: Endpoint): readonly MemberHandshakes[] {
     const value = Buffer.alloc(SizeOf.handshakeCounters);
     return this.#countersOf(frontend).map(({ member, number }) => {
       lookUpMap(this.#maps.counters, backendKey(frontend, number), value);
@@ -99,7 +73,7 @@ export class Handshakes {
     });
   }
 
-  details(frontend: Endpoint): HandshakeDetails {
+  details(frontend: Endpoint): CountedDetails {
     const prefix = endpointKey(frontend);
     const counters = this.#countersOf(frontend);
     const memberOf = (key: Buffer, number: number, at: Millis): string | undefined =>
@@ -118,7 +92,7 @@ export class Handshakes {
     const answers = readMap(this.#maps.answered, MAP_SHAPES.answered);
     const now = monotonicNow();
 
-    const unanswered = pending.flatMap(([key, value]): UnansweredHandshake[] => {
+    const unanswered = pending.flatMap(([key, value]) => {
       const syns = value.readUInt32LE(HandshakeField.syns);
       const first = readTime(value, HandshakeField.firstSynNs);
       const last = readTime(value, HandshakeField.lastSynNs);
@@ -127,7 +101,7 @@ export class Handshakes {
       const client = decodeAddress(key, SizeOf.frontendKey);
       return [{ client, member, syns, firstAgoMs: now - first, lastAgoMs: now - last }];
     });
-    const answered = answers.flatMap(([key, value]): AnsweredHandshake[] => {
+    const answered = answers.flatMap(([key, value]) => {
       const at = readTime(value, 0);
       const member = memberOf(key, key.readUInt32LE(SizeOf.frontendKey), at);
       if (member === undefined) return [];
