@@ -7,8 +7,9 @@
 import { existsSync, rmSync } from 'node:fs';
 import { atOnce } from '../base/slices.ts';
 import { removeAvoidance } from './avoidance/host.ts';
+import { removeFromLinks } from './bpf/attachment.ts';
 import { loadProgramIds } from './bpf/program-ids.ts';
-import { fencedLinks, removeFence, removeNftFence, removeTables } from './fence/fence-removal.ts';
+import { removeNftFence } from './fence/fence-removal.ts';
 import { removeGateways } from './gateway/gateway.ts';
 import { abortStranded } from './host/local-clients.ts';
 import { sysctlsInUse } from './host/shared-sysctls.ts';
@@ -19,7 +20,13 @@ import { Errno, unless } from './libc.ts';
 import { listOurs, listUnmanaged, removeAddresses } from './netlink/address-table.ts';
 import { listLinks, NETLINK_ROUTE } from './netlink/rtnetlink.ts';
 import { NetlinkSocket } from './netlink/socket.ts';
-import { interfacesWithClsact, removeIdleClsact } from './netlink/traffic-control.ts';
+import {
+  FENCE_FILTER,
+  type Filter,
+  interfacesWithClsact,
+  RELAY_FILTER,
+  removeIdleClsact,
+} from './netlink/traffic-control.ts';
 import { FORWARD_TABLE } from './nftables/forwarding-rules.ts';
 import { nftFault } from './nftables/nft.ts';
 import { deleteTable } from './nftables/removal.ts';
@@ -27,7 +34,6 @@ import { ACCESS_TABLE } from './nftables/source-filter.ts';
 import { removeLinkTestRoutes } from './packets/link-test-socket.ts';
 import { SELF_TEST_TABLE } from './packets/self-test.ts';
 import { stopRetryingLocalClients } from './relay/local-retries.ts';
-import { removeRelay } from './relay/relay.ts';
 import { RELAY_TABLE } from './relay/rules.ts';
 import { limitEgress } from './responder/egress.ts';
 import { removeResponder } from './responder/responder.ts';
@@ -57,15 +63,15 @@ export interface SweepOptions {
 /** Returns descriptions of what was removed. Addresses are removed before their fence. */
 export function sweep(options: SweepOptions = {}): string[] {
   const { fencesStay = false, kept = [], isSpreading = false } = options;
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
   removeLinkTestRoutes();
   return [
     ...sweepAddresses(),
     ...(kept.length > 0 || isSpreading ? limitEgress(kept) : removeResponder()),
-    ...(fencesStay ? [] : [...sweepFences(socket), ...removeNftFence()]),
+    ...(fencesStay ? [] : [...sweepProgram(FENCE_FILTER, 'fence'), ...removeNftFence()]),
     // The table of the `arp` family blocks ARP requests for VIPs on other links. That makes it part
     // of the fence, so it stays if the fences do.
-    ...removeTables(fencesStay ? ['inet'] : ['inet', 'arp']),
+    ...deleteTable('inet'),
+    ...(fencesStay ? [] : deleteTable('arp')),
     ...removeForwarding(),
     ...removeAvoidance(),
     ...removeVirtualServers(),
@@ -117,7 +123,7 @@ export function sweepBeforeAgent(): void {
   removeAvoidance();
   removeForwarding([SELF_TEST_TABLE]);
   if (nftFault() === null) return;
-  removeTables(['inet']);
+  deleteTable('inet');
   removeForwarding();
   removeVirtualServers();
   // An agent without eBPF may not even list programs.
@@ -159,10 +165,9 @@ export function sweepHost(places: {
  * connections to the local backend keep working without an agent.
  */
 function sweepRelay(): string[] {
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
   // The relay's eBPF program is removed after its tables, because until then it must block the
   // clients that mistake this host for the holder.
-  return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...removeRelay(socket)];
+  return [...removeForwarding([RELAY_TABLE, ACCESS_TABLE]), ...sweepProgram(RELAY_FILTER, 'relay')];
 }
 
 /** Removes these addresses, regardless of what configured them. */
@@ -196,12 +201,9 @@ function sweepAddresses(): string[] {
   return ours.map((vip) => `address ${vip.address} of ${vip.interface}`);
 }
 
-function sweepFences(socket: NetlinkSocket): string[] {
-  const names = new Map(listLinks(socket).map((link) => [link.index, link.name]));
-  return fencedLinks(socket).map((index) => {
-    removeFence(socket, index);
-    return `fence on ${names.get(index)}`;
-  });
+function sweepProgram(filter: Filter, what: string): string[] {
+  using socket = new NetlinkSocket(NETLINK_ROUTE);
+  return removeFromLinks(socket, filter).map((link) => `${what} on ${link}`);
 }
 
 function removeForwarding(tables = [FORWARD_TABLE, SELF_TEST_TABLE]): string[] {

@@ -17,6 +17,7 @@
  */
 import { defined } from '../../base/assert.ts';
 import type { Timer } from '../../base/clock.ts';
+import { interfaceName } from '../libc.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
@@ -262,6 +263,20 @@ export function linksWithProgram(socket: NetlinkSocket, filter: Filter): number[
   return listLinks(socket)
     .map(({ index }) => index)
     .filter((index) => DIRECTIONS.some((direction) => isAttached({ index, direction })));
+}
+
+/**
+ * Detaches this program, whichever agent attached it, from all interfaces but those that `keeps`
+ * selects. Returns the names of the interfaces.
+ */
+export function removeFromLinks(
+  socket: NetlinkSocket,
+  filter: Filter,
+  keeps = (_index: number): boolean => false,
+): readonly (string | null)[] {
+  const indexes = linksWithProgram(socket, filter).filter((index) => !keeps(index));
+  for (const index of indexes) removeProgram(socket, index, filter);
+  return indexes.map((index) => interfaceName(index));
 }
 
 /** Detaches this program from an interface, whichever agent attached it. Idempotent. */

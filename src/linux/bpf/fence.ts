@@ -9,7 +9,7 @@ import type { Millis } from '../../base/clock.ts';
 import { mappedBytes } from '../../base/ip.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
-import { fencedLinks, removeFence, removeNftFence } from '../fence/fence-removal.ts';
+import { removeNftFence } from '../fence/fence-removal.ts';
 import { type Gap, gapOf } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { interfaceName, missingInterface } from '../libc.ts';
@@ -18,7 +18,7 @@ import { hasAnyAddress, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS, FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from '../nftables/arp-rule.ts';
-import { Attachment, OUTRANKED_REMEDY } from './attachment.ts';
+import { Attachment, OUTRANKED_REMEDY, removeFromLinks } from './attachment.ts';
 import { KernelDeadline } from './deadline.ts';
 import {
   CELL_COUNT,
@@ -272,9 +272,7 @@ export class EbpfFence implements HostFence {
    * renews those, so they would block the VIPs permanently.
    */
   #takeOver(wanted: ReadonlySet<number>): void {
-    for (const index of fencedLinks(this.#socket)) {
-      if (!wanted.has(index)) removeFence(this.#socket, index);
-    }
+    removeFromLinks(this.#socket, FENCE_FILTER, (index) => wanted.has(index));
     removeNftFence();
     this.#swept = true;
   }

@@ -3,9 +3,9 @@
  * kernel's successor to tc filters, which tc(8) does not show.
  */
 import { OperatingError } from '../../base/errors.ts';
+import { isOurProgram } from '../bpf/attachment.ts';
 import type { Direction } from '../bpf/fence-program.ts';
 import { programName, queryTcx, Tcx } from '../bpf/syscall.ts';
-import { isOurProgram } from '../fence/fence-removal.ts';
 import { interfaceIndex } from '../libc.ts';
 import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';

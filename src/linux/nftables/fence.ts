@@ -19,12 +19,13 @@ import type { Millis } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import { sameMembers } from '../../base/sets.ts';
 import type { VipPlacement } from '../../vip/ports.ts';
-import { fencedLinks, removeFence } from '../fence/fence-removal.ts';
+import { removeFromLinks } from '../bpf/attachment.ts';
 import type { Gap } from '../fence/guard-gap.ts';
 import type { HostFence, Relayed } from '../fence/host-fence.ts';
 import { Errno, unless } from '../libc.ts';
 import { hasAnyAddress, listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
+import { FENCE_FILTER } from '../netlink/traffic-control.ts';
 import { WeakHostRule } from './arp-rule.ts';
 import { BackgroundUpdates, type Update } from './background-updates.ts';
 import { nftFenceGaps } from './fence-gaps.ts';
@@ -471,9 +472,7 @@ export class NftFence implements HostFence {
   #takeOver(): void {
     // If this agent lacks the privilege to list eBPF fences, an earlier agent with the same
     // privileges cannot have installed any.
-    unless([Errno.EPERM], () => {
-      for (const index of fencedLinks(this.#route)) removeFence(this.#route, index);
-    });
+    unless([Errno.EPERM], () => removeFromLinks(this.#route, FENCE_FILTER));
     this.#swept = true;
   }
 }

@@ -21,7 +21,7 @@ import type {
   RelayMember,
 } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
-import { linksWithProgram, removeProgram } from '../bpf/attachment.ts';
+import { removeFromLinks } from '../bpf/attachment.ts';
 import { interfaceIndex } from '../libc.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { linkAt, listAddresses, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
@@ -192,9 +192,7 @@ export class RelayForwarder implements Forwarder {
    */
   async #removeLeftovers(): Promise<void> {
     if (typeof this.#deps.cells !== 'number') return;
-    for (const index of linksWithProgram(this.#route, RELAY_FILTER)) {
-      removeProgram(this.#route, index, RELAY_FILTER);
-    }
+    removeFromLinks(this.#route, RELAY_FILTER);
     this.#isFirst = false;
     await this.#rules.set([]);
   }

@@ -16,7 +16,7 @@ import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { RelayMember as PlannedMember } from '../../lb/ports.ts';
 import type { Fd } from '../../lb/tcp/sockets.ts';
-import { Attachment, linksWithProgram, removeProgram } from '../bpf/attachment.ts';
+import { Attachment, linksWithProgram } from '../bpf/attachment.ts';
 import { macKey } from '../bpf/fence-program.ts';
 import { relocate } from '../bpf/loader.ts';
 import {
@@ -29,7 +29,7 @@ import {
 } from '../bpf/syscall.ts';
 import type { Endpoint } from '../netlink/conntrack.ts';
 import { u32 } from '../netlink/message.ts';
-import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
+import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { RELAY_FILTER } from '../netlink/traffic-control.ts';
 import { monotonicNow } from '../process/clock.ts';
@@ -404,13 +404,4 @@ function full(max: number, what: string): OperatingError {
 
 function keepOnly(known: Map<string, unknown>, wanted: ReadonlySet<string>): void {
   for (const key of known.keys()) if (!wanted.has(key)) known.delete(key);
-}
-
-/** Detaches the relay from every interface, and describes what it removed. */
-export function removeRelay(socket: NetlinkSocket): string[] {
-  const names = new Map(listLinks(socket).map((link) => [link.index, link.name]));
-  return linksWithProgram(socket, RELAY_FILTER).map((index) => {
-    removeProgram(socket, index, RELAY_FILTER);
-    return `relay on ${names.get(index)}`;
-  });
 }

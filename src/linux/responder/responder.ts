@@ -18,12 +18,7 @@ import type {
   Responder,
   ResponderHost,
 } from '../../vip/responder.ts';
-import {
-  Attachment,
-  linksWithProgram,
-  OUTRANKED_REMEDY,
-  removeProgram,
-} from '../bpf/attachment.ts';
+import { Attachment, OUTRANKED_REMEDY, removeFromLinks } from '../bpf/attachment.ts';
 import { KernelDeadline } from '../bpf/deadline.ts';
 import { CELL_COUNT, Cell, KEY_BYTES, MEMBER_KEY_BYTES, macKey } from '../bpf/fence-program.ts';
 import { relocate } from '../bpf/loader.ts';
@@ -88,17 +83,13 @@ export const ebpfResponders: ResponderHost = {
 export function removeResponder(): string[] {
   // Remove the egress rules before the responder. They give pods' packets a VIP as their source,
   // and only the responder stops such packets from leaving a host that does not hold the VIP.
-  return [...removeEgress(), ...detachResponders(() => true)];
+  return [...removeEgress(), ...detachResponders()];
 }
 
-function detachResponders(isStale: (index: number) => boolean): string[] {
+function detachResponders(keeps?: (index: number) => boolean): string[] {
   using socket = new NetlinkSocket(NETLINK_ROUTE);
-  return linksWithProgram(socket, RESPONDER_FILTER)
-    .filter(isStale)
-    .map((index) => {
-      removeProgram(socket, index, RESPONDER_FILTER);
-      return `Service VIP responder on ${interfaceName(index)}`;
-    });
+  const links = removeFromLinks(socket, RESPONDER_FILTER, keeps);
+  return links.map((link) => `Service VIP responder on ${link}`);
 }
 
 class EbpfResponder implements Responder {
@@ -176,7 +167,7 @@ class EbpfResponder implements Responder {
   activate(): void {
     this.#isStaged = false;
     for (const index of this.#attached) for (const each of this.#attachments) each.attach(index);
-    detachResponders((index) => !this.#attached.has(index) && !this.#uplinks.has(index));
+    detachResponders((index) => this.#attached.has(index) || this.#uplinks.has(index));
   }
 
   arm(vips: readonly VipPlacement[], elsewhere: readonly VipPlacement[] = []): void {

@@ -7,10 +7,7 @@ import { existsSync, statSync } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { SpreadMarker } from '../../vip/responder.ts';
-import { linksWithProgram } from '../bpf/attachment.ts';
-import { NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
-import { NetlinkSocket } from '../netlink/socket.ts';
-import { RESPONDER_FILTER } from '../netlink/traffic-control.ts';
+import { hasResponder } from './sole-record.ts';
 
 const CONTENTS = { spreading: '', fencing: 'fencing\n' } as const;
 
@@ -41,10 +38,6 @@ export function spreadMarker(dataDir: string): SpreadMarker {
         )
         .catch(() => undefined);
     },
-    isLeftSpreading() {
-      if (!existsSync(path)) return false;
-      using socket = new NetlinkSocket(NETLINK_ROUTE);
-      return linksWithProgram(socket, RESPONDER_FILTER).length > 0;
-    },
+    isLeftSpreading: () => existsSync(path) && hasResponder(),
   };
 }
