@@ -2,7 +2,7 @@
  * Inspects the host for `doctor`: what it supports, and what other software has installed. It
  * changes nothing. Anything loaded as a test is released when the process exits.
  */
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { readFileSync, readlinkSync } from 'node:fs';
 import { basename } from 'node:path';
 import { describeError, errorCode } from '../../base/errors.ts';
 import { formatIp } from '../../base/ip.ts';
@@ -16,6 +16,7 @@ import { NetlinkSocket } from '../netlink/socket.ts';
 import { DIRECTIONS } from '../netlink/traffic-control.ts';
 import { TABLE } from '../nftables/nft.ts';
 import { runTool, type ToolFailure } from '../process/tool.ts';
+import { processIds, socketsOf } from './tcp-sockets.ts';
 
 /** A value, or why it is unknown. */
 export type Inspected<T> =
@@ -131,25 +132,12 @@ function listeningSockets(table: string, ports: readonly number[]): ListeningSoc
 /** For each of these socket inodes, the name of the program that has the socket open. */
 function programsOf(inodes: ReadonlySet<string>): ReadonlyMap<string, string> {
   const programs = new Map<string, string>();
-  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+  for (const pid of processIds()) {
     if (programs.size === inodes.size) break;
-    for (const target of descriptorsOf(pid)) {
-      const inode = /^socket:\[(\d+)\]$/.exec(target)?.[1];
-      if (inode === undefined || !inodes.has(inode)) continue;
-      programs.set(inode, programName(pid));
-    }
+    for (const inode of socketsOf(pid))
+      if (inodes.has(inode)) programs.set(inode, programName(pid));
   }
   return programs;
-}
-
-/** A process's open descriptors; empty if it has exited or belongs to another user. */
-function descriptorsOf(pid: string): string[] {
-  try {
-    const folder = `/proc/${pid}/fd`;
-    return readdirSync(folder).map((fd) => readlinkSync(`${folder}/${fd}`));
-  } catch {
-    return [];
-  }
 }
 
 /**
@@ -175,7 +163,7 @@ export function running(names: readonly string[]): readonly string[] {
 export function commandLines(names: readonly string[]): ReadonlyMap<string, readonly string[]> {
   const here = readlinkSync('/proc/self/ns/net');
   const found = new Map<string, readonly string[]>();
-  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+  for (const pid of processIds()) {
     const name = names.find((each) => each === programName(pid));
     if (name === undefined) continue;
     try {

@@ -1,7 +1,7 @@
 /** The listening and established TCP sockets of this network namespace, read from /proc. */
-import { createReadStream, existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs';
-import { errorCode } from '../../base/errors.ts';
+import { createReadStream, existsSync, readdirSync, readlinkSync } from 'node:fs';
 import { formatIp } from '../../base/ip.ts';
+import { optionalNames, optionalText } from '../../base/optional-files.ts';
 
 export interface TcpSocket {
   /** The socket's local address, or null if it is bound to all addresses. */
@@ -15,7 +15,7 @@ const TCP_ESTABLISHED = '01';
 const TCP_LISTEN = '0A';
 
 export function tcpSockets(): readonly TcpSocket[] {
-  const tables = ['tcp', 'tcp6'].map((name) => optional(() => read(`/proc/net/${name}`)) ?? '');
+  const tables = ['tcp', 'tcp6'].map((name) => optionalText(`/proc/net/${name}`) ?? '');
   return tables.flatMap((table) => table.split('\n')).flatMap(parseRow);
 }
 
@@ -67,40 +67,31 @@ export function socketInodesOf(program: string): ReadonlySet<string> {
 /** The socket inodes of the children of all processes with this name. */
 export function socketInodesOfChildren(program: string): ReadonlySet<string> {
   return socketInodes((pid) => {
-    const parent = /^PPid:\s+(\d+)/m.exec(optional(() => read(`/proc/${pid}/status`)) ?? '')?.[1];
+    const parent = /^PPid:\s+(\d+)/m.exec(optionalText(`/proc/${pid}/status`) ?? '')?.[1];
     return parent !== undefined && nameOf(parent) === program;
   });
 }
 
 function nameOf(pid: string): string | undefined {
-  return optional(() => read(`/proc/${pid}/comm`))?.trim();
+  return optionalText(`/proc/${pid}/comm`)?.trim();
 }
 
 function socketInodes(isWanted: (pid: string) => boolean): ReadonlySet<string> {
-  const inodes = new Set<string>();
-  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name) && isWanted(name))) {
-    for (const fd of optional(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
-      const target = optional(() => readlinkSync(`/proc/${pid}/fd/${fd}`)) ?? '';
-      const [, inode] = /^socket:\[(\d+)\]$/.exec(target) ?? [];
-      if (inode !== undefined) inodes.add(inode);
+  return new Set(processIds().filter(isWanted).flatMap(socketsOf));
+}
+
+export function processIds(): string[] {
+  return readdirSync('/proc').filter((name) => /^\d+$/.test(name));
+}
+
+/** The inodes of a process's sockets; none if it has exited or belongs to another user. */
+export function socketsOf(pid: string): string[] {
+  return optionalNames(`/proc/${pid}/fd`).flatMap((fd) => {
+    try {
+      return /^socket:\[(\d+)\]$/.exec(readlinkSync(`/proc/${pid}/fd/${fd}`))?.[1] ?? [];
+    } catch {
+      // The descriptor has been closed since it was listed.
+      return [];
     }
-  }
-  return inodes;
-}
-
-function read(path: string): string {
-  return readFileSync(path, 'latin1');
-}
-
-/**
- * Returns the result of `access`, or null if it fails because the process or file no longer exists
- * or is hidden from this user.
- */
-function optional<T>(access: () => T): T | null {
-  try {
-    return access();
-  } catch (error) {
-    if (['ENOENT', 'ESRCH', 'EACCES'].includes(errorCode(error) ?? '')) return null;
-    throw error;
-  }
+  });
 }
