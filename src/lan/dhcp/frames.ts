@@ -6,6 +6,7 @@
  * too, so nothing in a server's reply can make the leader send to some other destination.
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
+import { ipChecksum } from '../../base/ip-checksum.ts';
 import { serverText } from '../server-text.ts';
 import { identityOf } from './identity.ts';
 
@@ -116,9 +117,7 @@ function broadcastFrame(message: Buffer, sourceMac: string): Buffer {
   udp.writeUInt16BE(udpBytes + message.length, 4);
   const ip = Buffer.of(0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255);
   ip.writeUInt16BE(ipBytes + udpBytes + message.length, 2);
-  let sum = 0;
-  for (let at = 0; at < ipBytes; at += 2) sum += ip.readUInt16BE(at);
-  ip.writeUInt16BE(0xffff - (sum % 0xffff), 10);
+  ip.writeUInt16BE(ipChecksum(ip), 10);
   const ethernet = [Buffer.alloc(6, 0xff), macBytes(sourceMac), Buffer.of(8, 0)];
   return Buffer.concat([...ethernet, ip, udp, message]);
 }
