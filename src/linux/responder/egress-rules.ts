@@ -7,6 +7,7 @@ import { setMark } from '../gateway/marks.ts';
 import { chain } from '../nftables/chain-text.ts';
 import { nftInterface, oneOf, removeTable, replaceTable, TABLE } from '../nftables/nft.ts';
 import { declareSet } from '../nftables/sets.ts';
+import type { TableScript } from '../nftables/table-keeper.ts';
 import { FIRST_REPLY_PORT, REPLY_PROTOCOLS } from './open-ports.ts';
 
 export const EGRESS_TABLE = `${TABLE}_egress`;
@@ -40,12 +41,7 @@ export const REFRESH_MS: Millis = 120_000;
  */
 const POD_SECONDS = 720;
 
-export interface EgressScript {
-  readonly text: string;
-  readonly ruleCount: number;
-}
-
-export function egressScript(rules: readonly EgressRule[]): EgressScript {
+export function egressScript(rules: readonly EgressRule[]): TableScript {
   if (rules.length === 0) return { text: removeTable('inet', EGRESS_TABLE), ruleCount: 0 };
   const routed = rules.filter(({ gatewaySlot }) => gatewaySlot !== undefined);
   const routingHook = `type filter hook prerouting priority ${ROUTING_PRIORITY};`;
