@@ -4,8 +4,8 @@
  */
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { Forwarder } from '../../src/lb/ports.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
-import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { enterNamespace, forwardPackets } from '../../test/conformance/netns.ts';
 import { assertInside } from '../../test/vm/inside.ts';
 import { Ledger } from '../ledger.ts';
@@ -48,8 +48,9 @@ class ToldLedger extends Ledger<Measurement> {
 }
 
 assertInside();
-const nftables = (): Forwarder => createNftForwarder(slotsOf);
-const contenders = [direct, haproxy, kernelPath(createIpvsForwarder), kernelPath(nftables)];
+const ipvs = (): Forwarder => new IpvsForwarder();
+const nftables = (): Forwarder => new NftForwarder(slotsOf);
+const contenders = [direct, haproxy, kernelPath(ipvs), kernelPath(nftables)];
 const scenes = await createScenes(contenders);
 try {
   await takeTurns(new ToldLedger('ipvs'), {

@@ -6,7 +6,7 @@
 import { OperatingError } from '../base/errors.ts';
 import { roleOf } from '../cluster/permissions.ts';
 import { type ClusterState, memberById } from '../cluster/state/state.ts';
-import { missingCapabilities } from '../linux/process/capabilities.ts';
+import { missingAmong, rightsIn } from '../linux/process/capabilities.ts';
 import { groupId, inGroup, peerCredentials, socketDescriptor } from '../linux/process/peer-cred.ts';
 import type { LocalPeerOf } from '../rpc/admin/local-server.ts';
 import type { MembershipStatus } from '../rpc/tls/peer-identity.ts';
@@ -43,7 +43,7 @@ export const localPeer: LocalPeerOf = (socket) => {
 
 /** @throws OperatingError `capability-missing` */
 export function requireCapabilities(): void {
-  const missing = missingCapabilities();
+  const missing = missingAmong(rightsIn());
   if (missing.length === 0) return;
   throw new OperatingError({
     code: 'capability-missing',

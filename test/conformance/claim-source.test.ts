@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { systemClock } from '../../src/base/clock.ts';
-import { createClaimSource } from '../../src/linux/packets/claim-source.ts';
+import { ConflictListeners } from '../../src/linux/packets/claim-source.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { arpProbe, encodeArp, gratuitousArp } from '../../src/vip/arp.ts';
 import { unsolicitedClaimant } from '../../src/vip/frames.ts';
@@ -24,7 +24,7 @@ const vips: readonly VipPlacement[] = [
 enterFreshNamespace();
 const peer = addNamespace('peer');
 cable('eth0', peer, { v4: '10.77.0', v6: 'fd77' });
-const source = createClaimSource(systemClock(rawNow), unsolicitedClaimant);
+const source = new ConflictListeners(systemClock(rawNow), unsolicitedClaimant);
 let wire = inNamespace(peer, () => new Wire('eth0'));
 const heard: string[] = [];
 after(() => {

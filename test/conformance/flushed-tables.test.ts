@@ -13,7 +13,7 @@ import { Avoidance } from '../../src/linux/avoidance/avoidance.ts';
 import { createFence } from '../../src/linux/fence/create-fence.ts';
 import type { HostFence } from '../../src/linux/fence/host-fence.ts';
 import { GATEWAY_TABLE, gatewayScript } from '../../src/linux/gateway/rules.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { ipvsTableCheck, readInstalled } from '../../src/linux/ipvs/installed.ts';
 import { resetRules } from '../../src/linux/ipvs/reset-rules.ts';
 import { ipvsElements } from '../../src/linux/ipvs/rules.ts';
@@ -28,7 +28,7 @@ import { createSourceFilter } from '../../src/linux/nftables/source-filter.ts';
 import { createNftSteering } from '../../src/linux/nftables/steering.ts';
 import { keepTable } from '../../src/linux/nftables/table-keeper.ts';
 import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
-import { createSelfTest } from '../../src/linux/packets/self-test.ts';
+import { TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { relayTable } from '../../src/linux/relay/rules.ts';
 import { NftEgress } from '../../src/linux/responder/egress.ts';
@@ -117,8 +117,8 @@ const writers: Readonly<Record<string, (t: TestContext) => Tick>> = {
     return () => filter(plansOf().map((plan) => ({ ...plan, allowedSources: [plan.address] })));
   },
   'inet holdfast_trial': (t) => {
-    const virtualServers = createIpvsForwarder();
-    const selfTest = createSelfTest({ clock, random: prng(1), virtualServers });
+    const virtualServers = new IpvsForwarder();
+    const selfTest = new TunSelfTest({ clock, random: prng(1), virtualServers });
     t.after(() => selfTest.close());
     return async () => assert.equal(await selfTest.keepsOut?.('10.1.0.1', 6443), null);
   },

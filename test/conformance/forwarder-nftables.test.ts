@@ -1,6 +1,6 @@
 /** Forwarding by nftables, on the real kernel: the whole suite. Needs root. */
 import { slotsOf } from '../../src/lb/kernel/slots.ts';
-import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
+import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { forwarderSuite } from './forwarder-suite.ts';
 import { createNetwork, type Network } from './forwarder-world.ts';
 
@@ -14,7 +14,7 @@ forwarderSuite({
   keepsPorts: true,
   world: (family) => network.world(family),
   open: async () => {
-    network = await createNetwork(() => createNftForwarder(slotsOf));
+    network = await createNetwork(() => new NftForwarder(slotsOf));
   },
   close: () => network.close(),
 });

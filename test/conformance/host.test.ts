@@ -14,7 +14,7 @@ import { after, test } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { nextTurn, shareTurnsWith, turnClock } from '../../src/base/slices.ts';
 import { bind, closeFd, getSocketOption, receive, socket } from '../../src/linux/libc.ts';
-import { missingCapabilities } from '../../src/linux/process/capabilities.ts';
+import { missingAmong, rightsIn } from '../../src/linux/process/capabilities.ts';
 import { lockNamespace } from '../../src/linux/process/netns-lock.ts';
 import {
   groupId,
@@ -308,18 +308,18 @@ test('lockNamespace() is held by one process of a network namespace', async () =
   (await lockNamespace()).release();
 });
 
-test('missingCapabilities() names what is not effective', () => {
+test('missingAmong() names what is not effective', () => {
   const status = (effective: string): string => `CapPrm:\t0\nCapEff:\t${effective}\nCapBnd:\t0\n`;
 
-  assert.deepEqual(missingCapabilities(), []);
-  assert.deepEqual(missingCapabilities(status('0000000000000000')), [
+  assert.deepEqual(missingAmong(rightsIn()), []);
+  assert.deepEqual(missingAmong(rightsIn(status('0000000000000000'))), [
     'CAP_NET_ADMIN',
     'CAP_NET_RAW',
     'CAP_BPF',
   ]);
-  assert.deepEqual(missingCapabilities(status('0000008000003000')), []);
-  assert.deepEqual(missingCapabilities(status('0000000000203000')), []);
-  assert.deepEqual(missingCapabilities(status('0000008000001000')), ['CAP_NET_RAW']);
+  assert.deepEqual(missingAmong(rightsIn(status('0000008000003000'))), []);
+  assert.deepEqual(missingAmong(rightsIn(status('0000000000203000'))), []);
+  assert.deepEqual(missingAmong(rightsIn(status('0000008000001000'))), ['CAP_NET_RAW']);
 });
 
 test('a connection between members retransmits after 20 ms, not after 200', async () => {

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { test } from 'node:test';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();
@@ -21,7 +21,7 @@ const plan: ForwardPlan = {
 };
 
 test('an empty set of plans succeeds with or without IPVS', async () => {
-  const forwarder = createIpvsForwarder();
+  const forwarder = new IpvsForwarder();
   await forwarder.set([]);
   assert.equal(await forwarder.release(plan.address), 0);
   await forwarder.clear();
@@ -29,7 +29,7 @@ test('an empty set of plans succeeds with or without IPVS', async () => {
 });
 
 test('without IPVS, a plan is rejected with a remedy', async () => {
-  const forwarder = createIpvsForwarder();
+  const forwarder = new IpvsForwarder();
   if (existsSync('/proc/net/ip_vs')) {
     await forwarder.set([plan]);
     assert.match(run('nft list tables'), /holdfast_ipvs/);

@@ -14,12 +14,12 @@ import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
-import { createNftForwarder, NftForwarder } from '../../src/linux/nftables/forwarder.ts';
+import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { until } from '../lab/harness/clock.ts';
 import { enterFreshNamespace, run } from './netns.ts';
 
 enterFreshNamespace();
-const forwarder = createNftForwarder(slotsOf);
+const forwarder = new NftForwarder(slotsOf);
 after(() => forwarder.clear());
 
 const TABLE = 'inet holdfast_forward';

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
-import { createClaimSource } from '../../src/linux/packets/claim-source.ts';
+import { ConflictListeners } from '../../src/linux/packets/claim-source.ts';
 import { createPacketLink } from '../../src/linux/packets/packet-link.ts';
 import { rawNow } from '../../src/linux/process/clock.ts';
 import { announcement, probeCodec, unsolicitedClaimant } from '../../src/vip/frames.ts';
@@ -44,7 +44,7 @@ export function testOtherVlans({ peer, link, elsewhere, onNetwork }: Trunk): voi
 
   for (const address of ['10.77.0.100', 'fd77::100']) {
     test(`claims of ${address} on ${link} ignore other VLANs`, async (t) => {
-      const source = createClaimSource(clock, unsolicitedClaimant);
+      const source = new ConflictListeners(clock, unsolicitedClaimant);
       t.after(() => source.close());
       const heard = new Set<string>();
       source.listen([{ address, interface: link }], ({ mac }) => heard.add(mac));

@@ -8,8 +8,8 @@ import { createServer } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
-import { createSelfTest } from '../../src/linux/packets/self-test.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import {
   addNamespace,
   cable,
@@ -39,8 +39,8 @@ test('a bridge is reported only if its frames pass through netfilter', async (co
   const server = createServer((socket) => socket.on('error', () => undefined));
   inNamespace(peer, () => server.listen(PORT));
   await once(server, 'listening');
-  const virtualServers = createIpvsForwarder();
-  const selfTest = createSelfTest({ clock: systemClock(), random: prng(5), virtualServers });
+  const virtualServers = new IpvsForwarder();
+  const selfTest = new TunSelfTest({ clock: systemClock(), random: prng(5), virtualServers });
   context.after(async () => {
     server.close();
     await selfTest.close();

@@ -5,12 +5,12 @@ import { type TestContext, test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { type Clock, systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { createMemoryFile } from '../../src/linux/libc.ts';
 import { listLinks, NETLINK_ROUTE } from '../../src/linux/netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../../src/linux/netlink/socket.ts';
 import { MFD_CLOEXEC } from '../../src/linux/nftables/nft.ts';
-import { createSelfTest } from '../../src/linux/packets/self-test.ts';
+import { TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import { SELF_TEST_DEVICE } from '../../src/linux/packets/self-test-device.ts';
 import { addNamespace, cable, enterFreshNamespace, run } from './netns.ts';
 
@@ -22,8 +22,8 @@ enterFreshNamespace();
 run('sysctl -qw net.ipv4.ip_forward=1');
 cable('eth0', addNamespace('backend'), { v4: '10.78.0', v6: 'fd78' });
 
-function newSelfTest(clock: Clock): ReturnType<typeof createSelfTest> {
-  return createSelfTest({ clock, random: prng(5), virtualServers: createIpvsForwarder() });
+function newSelfTest(clock: Clock): TunSelfTest {
+  return new TunSelfTest({ clock, random: prng(5), virtualServers: new IpvsForwarder() });
 }
 
 /** Empty files on the lowest free descriptors, which include those that were just closed. */

@@ -8,9 +8,9 @@ import { createServer } from 'node:net';
 import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
-import { createSelfTest, SELF_TEST_TABLE } from '../../src/linux/packets/self-test.ts';
+import { SELF_TEST_TABLE, TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import { SELF_TEST_DEVICE } from '../../src/linux/packets/self-test-device.ts';
 import {
   addNamespace,
@@ -29,10 +29,10 @@ enterFreshNamespace();
 forwardPackets();
 const peer = addNamespace('backend');
 cable('eth0', peer, { v4: '10.78.0', v6: 'fd78' });
-const selfTest = createSelfTest({
+const selfTest = new TunSelfTest({
   clock: systemClock(),
   random: prng(5),
-  virtualServers: createIpvsForwarder(),
+  virtualServers: new IpvsForwarder(),
 });
 const way = { kind: 'nftables', port: PORT } as const;
 const server = createServer((socket) => socket.on('error', () => undefined));

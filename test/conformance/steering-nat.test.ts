@@ -11,7 +11,7 @@ import { slotsOf } from '../../src/lb/kernel/slots.ts';
 import type { ForwardPlan, Redirect, Steering } from '../../src/lb/ports.ts';
 import { setSocketOption, socket } from '../../src/linux/libc.ts';
 import { u32 } from '../../src/linux/netlink/message.ts';
-import { createNftForwarder } from '../../src/linux/nftables/forwarder.ts';
+import { NftForwarder } from '../../src/linux/nftables/forwarder.ts';
 import { createNftSteering } from '../../src/linux/nftables/steering.ts';
 import { AF_INET, AF_INET6 } from '../../src/linux/sockets/socket-address.ts';
 import { until } from '../lab/harness/clock.ts';
@@ -261,7 +261,7 @@ function plansFor(port: number): readonly ForwardPlan[] {
 
 test('a flow that began during a firewall reload reaches the data path nftables', async (t) => {
   const [vip] = VIPS;
-  const forwarder = createNftForwarder(slotsOf);
+  const forwarder = new NftForwarder(slotsOf);
   const plans = plansFor(5353);
   await serveUdp(t, 'backend', '10.78.0.1', 5353);
   await forwarder.set(plans);
@@ -276,7 +276,7 @@ test('a flow that began during a firewall reload reaches the data path nftables'
 });
 
 test('a flow stays with its draining backend through a firewall reload', async (t) => {
-  const forwarder = createNftForwarder(slotsOf);
+  const forwarder = new NftForwarder(slotsOf);
   await serveUdp(t, 'draining', '10.78.0.1', 5353);
   await serveUdp(t, 'other', '10.78.0.1', 5354);
   await forwarder.set(plansFor(5353));

@@ -1,5 +1,6 @@
 /** The whole forwarder suite on IPVS. */
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { forwarderSuite } from '../conformance/forwarder-suite.ts';
 import { createNetwork, type Network } from '../conformance/forwarder-world.ts';
 import { run } from '../conformance/netns.ts';
@@ -21,7 +22,7 @@ forwarderSuite({
   world: (family) => network.world(family),
   open: async () => {
     run('modprobe ip_vs');
-    network = await createNetwork(() => createIpvsForwarder(), {
+    network = await createNetwork(() => new IpvsForwarder(), {
       atOnce: AT_ONCE,
       patienceMs: PATIENCE_MS,
     });

@@ -7,9 +7,9 @@ import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
 import { OffloadedForwarder } from '../../src/lb/helper/offloaded.ts';
 import type { ForwardPlan } from '../../src/lb/ports.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { GenericNetlink } from '../../src/linux/netlink/genetlink.ts';
-import { createSelfTest } from '../../src/linux/packets/self-test.ts';
+import { TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import type { Child } from '../../src/process/child.ts';
 import { processHost } from '../../src/process/process-host.ts';
 import { run } from '../conformance/netns.ts';
@@ -29,7 +29,7 @@ const moveBegins = Promise.withResolvers<void>();
 const forwarder = new OffloadedForwarder({
   clock,
   table: 'ipvs',
-  local: createIpvsForwarder(),
+  local: new IpvsForwarder(),
   helpers: {
     spawn() {
       const helper = processHost(entry).spawn();
@@ -40,7 +40,7 @@ const forwarder = new OffloadedForwarder({
   },
   prepareHost: async () => undefined,
 });
-const selfTest = createSelfTest({ clock, random: prng(5), virtualServers: forwarder });
+const selfTest = new TunSelfTest({ clock, random: prng(5), virtualServers: forwarder });
 
 const [b1, b2] = [scene.backend(net, 'b1'), scene.backend(net, 'b2')];
 const others = Array.from({ length: 300 }, (_, at) =>

@@ -5,7 +5,7 @@ import { shareTurnsWith, turnClock } from '../../src/base/slices.ts';
 import type { ForwardBackend } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
 import type { IpvsServiceKey } from '../../src/linux/ipvs/codec.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { VirtualServers } from '../../src/linux/ipvs/virtual-servers.ts';
 import { GenericNetlink } from '../../src/linux/netlink/genetlink.ts';
 import { inNamespace, run } from '../conformance/netns.ts';
@@ -17,7 +17,7 @@ assertInside();
 run('modprobe ip_vs');
 
 let scene: IpvsScene;
-const forwarder = createIpvsForwarder();
+const forwarder = new IpvsForwarder();
 
 before(() => {
   scene = createScene();
@@ -288,7 +288,7 @@ test('many frontends are set, released and cleared with few requests per turn', 
   };
   shareTurnsWith({ ...clock, now, after: (delayMs, callback) => clock.after(delayMs, callback) });
   t.after(() => shareTurnsWith(clock));
-  const sliced = createIpvsForwarder();
+  const sliced = new IpvsForwarder();
   const spies = (['acknowledge', 'dump'] as const).map((name) =>
     t.mock.method(GenericNetlink.prototype, name),
   );

@@ -7,10 +7,10 @@ import { after, before, suite, test } from 'node:test';
 import { systemClock } from '../../src/base/clock.ts';
 import { prng } from '../../src/base/prng.ts';
 import type { SelfTest } from '../../src/lb/ports.ts';
-import { createIpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { watchRules } from '../../src/linux/netlink/kernel-events.ts';
 import { querySocket, rulesetNumber } from '../../src/linux/nftables/nft.ts';
-import { createSelfTest } from '../../src/linux/packets/self-test.ts';
+import { TunSelfTest } from '../../src/linux/packets/self-test.ts';
 import { run } from '../conformance/netns.ts';
 import { lasting } from '../lab/harness/clock.ts';
 import { assertInside } from './inside.ts';
@@ -24,12 +24,12 @@ const SILENT_MS = 2_000;
 
 let scene: IpvsScene;
 let selfTest: SelfTest;
-const forwarder = createIpvsForwarder();
+const forwarder = new IpvsForwarder();
 
 before(() => {
   scene = createScene();
   // It belongs to the namespace in which it is made.
-  selfTest = createSelfTest({ clock: systemClock(), random: prng(5), virtualServers: forwarder });
+  selfTest = new TunSelfTest({ clock: systemClock(), random: prng(5), virtualServers: forwarder });
 });
 after(async () => {
   await selfTest.close();

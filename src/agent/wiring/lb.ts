@@ -22,7 +22,7 @@ import type { Relayed } from '../../linux/fence/host-fence.ts';
 import { HostForwarding } from '../../linux/host/ip-forwarding.ts';
 import { hasListener } from '../../linux/host/tcp-sockets.ts';
 import { createSourceFilter } from '../../linux/nftables/source-filter.ts';
-import { createSelfTest } from '../../linux/packets/self-test.ts';
+import { TunSelfTest } from '../../linux/packets/self-test.ts';
 import { RelayForwarder } from '../../linux/relay/forwarder.ts';
 import { createRelaySelfTest } from '../../linux/relay/self-test.ts';
 import { entryPath } from '../../process/entries.ts';
@@ -144,7 +144,7 @@ function kernelDeps(c: Components): KernelDeps {
     // This agent has applied no frontends yet, so `c.relayed` still lists the VIPs for which the
     // previous agent has left the `relay` data path running in the kernel.
     formerlyRelayed: c.relayed.vips,
-    selfTest: createSelfTest({
+    selfTest: new TunSelfTest({
       clock,
       random,
       virtualServers,

@@ -16,7 +16,7 @@ import type { ChosenFence } from '../../linux/fence/create-fence.ts';
 import { filesNaming } from '../../linux/host/address-files.ts';
 import { noteUnmanaged } from '../../linux/host/unmanaged-vips.ts';
 import { endUntranslated } from '../../linux/netlink/untranslated.ts';
-import { createClaimSource } from '../../linux/packets/claim-source.ts';
+import { ConflictListeners } from '../../linux/packets/claim-source.ts';
 import { createPacketLink } from '../../linux/packets/packet-link.ts';
 import { isHostShuttingDown } from '../../linux/process/systemd.ts';
 import { whyCiliumIsUnreadable } from '../../linux/responder/cilium-connections.ts';
@@ -111,8 +111,8 @@ export function wireMember(c: Components, link: AnnounceLink): ClusterMember {
     httpGet,
     whyCiliumIsUnreadable,
     endUntranslated,
-    source: createClaimSource(clock, unsolicitedClaimant),
-    openClaimSource: () => createClaimSource(clock, unsolicitedClaimant),
+    source: new ConflictListeners(clock, unsolicitedClaimant),
+    openClaimSource: () => new ConflictListeners(clock, unsolicitedClaimant),
     unmanaged: { filesNaming, note: (unmanaged) => noteUnmanaged(paths.dataDir, unmanaged) },
     recentFile: config.role === 'voter' ? recentVipsFile(paths.dataDir) : undefined,
     transport: {

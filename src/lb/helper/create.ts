@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts';
 import { ipFamily } from '../../base/ip.ts';
 import { inSlices } from '../../base/slices.ts';
 import type { HostForwarding } from '../../linux/host/ip-forwarding.ts';
-import { createIpvsForwarder } from '../../linux/ipvs/forwarder.ts';
+import { IpvsForwarder } from '../../linux/ipvs/forwarder.ts';
 import { IPVS_TABLE } from '../../linux/ipvs/rules.ts';
 import { turnOnSettings } from '../../linux/ipvs/settings.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
@@ -33,7 +33,7 @@ export function createTableForwarder(
     table,
     local:
       table === 'ipvs'
-        ? createIpvsForwarder()
+        ? new IpvsForwarder()
         : new NftForwarder(slotsOf, table === 'relay' ? relayTable : undefined),
     helpers: processHost(entryPath('nftables')),
     prepareHost: async (plans) => {

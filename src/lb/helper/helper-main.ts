@@ -4,7 +4,7 @@ import { defined } from '../../base/assert.ts';
 import { describeError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
 import { afterFullSlices, turnClock } from '../../base/slices.ts';
-import { createIpvsForwarder, type Marks, type PlanHost } from '../../linux/ipvs/forwarder.ts';
+import { IpvsForwarder, type Marks, type PlanHost } from '../../linux/ipvs/forwarder.ts';
 import { NftForwarder } from '../../linux/nftables/forwarder.ts';
 import { endWithParent } from '../../linux/process/node-child.ts';
 import { relayTable } from '../../linux/relay/rules.ts';
@@ -49,7 +49,7 @@ function reportProgress(): void {
 function create(table: TableName, marks: Marks | undefined): Target {
   if (table === 'ipvs') {
     afterFullSlices(turnClock(), reportProgress);
-    return createIpvsForwarder(marks);
+    return new IpvsForwarder(marks);
   }
   const created = new NftForwarder(slotsOf, table === 'relay' ? relayTable : undefined);
   created.onProgress = reportProgress;

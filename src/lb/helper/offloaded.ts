@@ -10,7 +10,7 @@ import { sameData } from '../../base/same-data.ts';
 import { serial } from '../../base/serial.ts';
 import { inSlices, mapping } from '../../base/slices.ts';
 import { MANY_BACKENDS } from '../../base/thresholds.ts';
-import type { Marks, PlanHost, VirtualServerForwarder } from '../../linux/ipvs/forwarder.ts';
+import type { IpvsForwarder, Marks, PlanHost } from '../../linux/ipvs/forwarder.ts';
 import type { ChildHost } from '../../process/child.ts';
 import { type Child, spawn } from '../../process/child.ts';
 import { Requests } from '../../process/requests.ts';
@@ -31,7 +31,7 @@ export interface OffloadedDeps {
   /**
    * The forwarder for the same table that runs in this process, and is used while plans are small.
    */
-  readonly local: Forwarder & Partial<VirtualServerForwarder>;
+  readonly local: Forwarder & Partial<PlanHost & Pick<IpvsForwarder, 'handOver'>>;
   readonly helpers: ChildHost;
   /**
    * Sets the sysctls that these plans need. This runs in the agent and not in the helper, because

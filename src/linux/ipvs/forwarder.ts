@@ -80,21 +80,7 @@ export interface Marks {
   readonly last: number | null;
 }
 
-export interface VirtualServerForwarder extends Forwarder, PlanHost {
-  /**
-   * Forgets all plans without changing the kernel, so that a forwarder in another process can take
-   * over. Returns the marks that the other forwarder needs.
-   */
-  handOver(): Promise<Marks>;
-}
-
-export function createIpvsForwarder(
-  inherited: Marks = { byPlan: [], last: null },
-): VirtualServerForwarder {
-  return new IpvsForwarder(inherited);
-}
-
-class IpvsForwarder implements VirtualServerForwarder {
+export class IpvsForwarder implements Forwarder, PlanHost {
   readonly kind = 'ipvs';
   readonly #clock = turnClock();
   readonly #check = ipvsTableCheck();
@@ -131,7 +117,7 @@ class IpvsForwarder implements VirtualServerForwarder {
   /** Serializes changes in call order. */
   readonly #inTurn = serial();
 
-  constructor(inherited: Marks) {
+  constructor(inherited: Marks = { byPlan: [], last: null }) {
     this.#marks = new Map(inherited.byPlan);
     this.#lastMark = inherited.last;
   }
@@ -190,6 +176,10 @@ class IpvsForwarder implements VirtualServerForwarder {
     });
   }
 
+  /**
+   * Forgets all plans without changing the kernel, so that a forwarder in another process can take
+   * over. Returns the marks that the other forwarder needs.
+   */
   handOver(): Promise<Marks> {
     return this.#inTurn(async () => {
       const marks = { byPlan: [...this.#marks], last: this.#lastMark };

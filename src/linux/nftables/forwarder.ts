@@ -47,11 +47,6 @@ import { transitTest } from './transit.ts';
  */
 let absence: string | null | undefined;
 
-/** Creates a forwarder in the caller's network namespace. */
-export function createNftForwarder(slots: SlotsOf): Forwarder {
-  return new NftForwarder(slots);
-}
-
 /**
  * The result of a conntrack dump: the numbers of open connections at the time `at`, and the
  * backends' counters just before the dump.

@@ -57,11 +57,7 @@ interface Wanted {
   readonly addresses: readonly string[];
 }
 
-export function createClaimSource(clock: Clock, unsolicitedClaimant: ConflictCodec): ClaimSource {
-  return new ConflictListeners(clock, unsolicitedClaimant);
-}
-
-class ConflictListeners implements ClaimSource {
+export class ConflictListeners implements ClaimSource {
   readonly #unsolicitedClaimant: ConflictCodec;
   readonly #listeners = new Map<string, ClaimListener>();
   readonly #readiness: ReadinessWatch;

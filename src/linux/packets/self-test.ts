@@ -92,11 +92,7 @@ export interface SelfTestDeps {
   readonly vipLinks?: () => readonly string[];
 }
 
-export function createSelfTest(deps: SelfTestDeps): SelfTest {
-  return new TunSelfTest(deps);
-}
-
-class TunSelfTest implements SelfTest {
+export class TunSelfTest implements SelfTest {
   readonly #deps: SelfTestDeps;
   readonly #netfilter = new NetlinkSocket(NETLINK_NETFILTER);
   readonly #check = new TableCheck('inet', SELF_TEST_TABLE, this.#netfilter);

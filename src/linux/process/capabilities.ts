@@ -58,12 +58,7 @@ export function rightsIn(status = readFileSync('/proc/self/status', 'utf8')): Ri
   return new Set(NAMES.filter((_, number) => ((effective >> BigInt(number)) & 1n) === 1n));
 }
 
-/** The names of the missing capabilities, for display. */
-export function missingCapabilities(status?: string): string[] {
-  return missingAmong(rightsIn(status));
-}
-
-/** Like {@link missingCapabilities}, for an agent with the given capabilities. */
+/** The names of the capabilities that an agent needs and `rights` lacks, for display. */
 export function missingAmong(rights: Rights): string[] {
   return NEEDED.filter(({ anyOf }) => !anyOf.some((name) => rights.has(name))).map(
     ({ name }) => name,
