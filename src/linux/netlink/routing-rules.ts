@@ -1,7 +1,7 @@
 /** The rules of `ip rule`, over rtnetlink. */
 import { formatIp, type IpFamily, ipBytes } from '../../base/ip.ts';
 import type { LinkAddress } from '../../vip/ports.ts';
-import { Errno, unless } from '../libc.ts';
+import { Errno, resultUnless, unless } from '../libc.ts';
 import { attribute, cString, decodeAttributes, fromCString, u32 } from './message.ts';
 import { AF_INET, AF_INET6, NETLINK_ROUTE } from './rtnetlink.ts';
 import { NetlinkSocket, NLM_F_CREATE } from './socket.ts';
@@ -123,9 +123,7 @@ export function dumpFamily(
     Buffer.concat([Uint8Array.of(afOf(family))], HEADER_BYTES),
     ...filters,
   ]);
-  let rows: readonly Buffer[] = [];
-  unless([Errno.ENOENT, Errno.EOPNOTSUPP, EAFNOSUPPORT], () => {
-    rows = socket.dump({ type, payload, what: 'list routes and rules' }).map((it) => it.payload);
-  });
-  return rows.filter((bytes) => bytes[0] === afOf(family));
+  const dump = () => socket.dump({ type, payload, what: 'list routes and rules' });
+  const rows = resultUnless([Errno.ENOENT, Errno.EOPNOTSUPP, EAFNOSUPPORT], dump) ?? [];
+  return rows.map((it) => it.payload).filter((bytes) => bytes[0] === afOf(family));
 }

@@ -5,7 +5,7 @@
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
-import { Errno, unless } from '../libc.ts';
+import { Errno, resultUnless, unless } from '../libc.ts';
 import type { Endpoint } from './conntrack.ts';
 import { attribute } from './message.ts';
 import { AF_INET, AF_INET6 } from './rtnetlink.ts';
@@ -53,16 +53,12 @@ export class SocketDiag {
    */
   destroy(own: Endpoint, other: Endpoint): boolean {
     const request = requestFor(own, other);
-    let cookie: Buffer | null = null;
-    const isKnown = unless([Errno.ENOENT], () => {
-      const what = 'find the socket of a connection';
-      const answer = this.#socket.ask({ type: SOCK_DIAG_BY_FAMILY, payload: request, what });
-      // If no connection matches, the kernel returns the listener, which must not be destroyed.
-      const isOpen = answer?.payload[ANSWER_STATE] === TCP_ESTABLISHED;
-      if (isOpen) cookie = answer.payload.subarray(ANSWER_COOKIE, ANSWER_COOKIE + COOKIE_BYTES);
-    });
-    if (!isKnown || cookie === null) return false;
-    request.set(cookie, REQUEST_COOKIE);
+    const what = 'find the socket of a connection';
+    const query = { type: SOCK_DIAG_BY_FAMILY, payload: request, what };
+    const answer = resultUnless([Errno.ENOENT], () => this.#socket.ask(query))?.payload;
+    // If no connection matches, the kernel returns the listener, which must not be destroyed.
+    if (answer?.[ANSWER_STATE] !== TCP_ESTABLISHED) return false;
+    request.set(answer.subarray(ANSWER_COOKIE, ANSWER_COOKIE + COOKIE_BYTES), REQUEST_COOKIE);
     return unless([Errno.ENOENT, Errno.EOPNOTSUPP], () =>
       this.#socket.acknowledge({
         type: SOCK_DESTROY,

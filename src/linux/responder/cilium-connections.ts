@@ -16,7 +16,7 @@ import { formatIp, type IpFamily, ipFamily } from '../../base/ip.ts';
 import { serial } from '../../base/serial.ts';
 import { inOwnTurn, nextTurn } from '../../base/slices.ts';
 import { MapType, mapBatches, openPinnedMap, type PinnedMap } from '../bpf/syscall.ts';
-import { Errno, interfaceIndex, unless } from '../libc.ts';
+import { Errno, interfaceIndex, resultUnless } from '../libc.ts';
 import { type Endpoint, rawAddress } from '../netlink/conntrack.ts';
 import { SocketDiag } from '../netlink/socket-diag.ts';
 
@@ -160,10 +160,7 @@ function pathOf(family: IpFamily): string {
  * it when its size is changed.
  */
 function openTable(family: IpFamily): PinnedMap | null {
-  let map = null as PinnedMap | null;
-  unless([Errno.ENOENT], () => {
-    map = openPinnedMap(pathOf(family));
-  });
+  const map = resultUnless([Errno.ENOENT], () => openPinnedMap(pathOf(family)));
   if (map === null) return null;
   const keyBytes = 2 * ADDRESS_BYTES[family] + KEY_REST_BYTES;
   const hasKnownSizes = map.keyBytes === keyBytes && map.valueBytes === VALUE_BYTES;

@@ -28,23 +28,19 @@ const SILENCE_MILLISECONDS = 4_000;
 
 /** Lowers the minimum RTO and the ACK delay. Returns whether the kernel accepted both. */
 export function lowerTcpDelays(socket: Socket): boolean {
-  const fd = socketDescriptor(socket);
-  if (fd === null) return false;
-  const set = (option: number, time: number): boolean => {
-    const value = Buffer.alloc(4);
-    value.writeInt32LE(time);
-    return setSocketOption(fd, IPPROTO_TCP, option, value, value.length) === 0;
-  };
-  set(TCP_USER_TIMEOUT, SILENCE_MILLISECONDS);
-  const acknowledges = set(TCP_DELACK_MAX_US, ACKNOWLEDGE_MICROSECONDS);
-  return set(TCP_RTO_MIN_US, RESEND_MICROSECONDS) && acknowledges;
+  giveUpAfter(socket, SILENCE_MILLISECONDS);
+  const acknowledges = setOption(socket, TCP_DELACK_MAX_US, ACKNOWLEDGE_MICROSECONDS);
+  return setOption(socket, TCP_RTO_MIN_US, RESEND_MICROSECONDS) && acknowledges;
 }
 
 /** Ends the connection if sent data stays unacknowledged for this long. */
 export function giveUpAfter(socket: Socket, silenceMs: Millis): void {
+  setOption(socket, TCP_USER_TIMEOUT, silenceMs);
+}
+
+function setOption(socket: Socket, option: number, time: number): boolean {
   const fd = socketDescriptor(socket);
-  if (fd === null) return;
   const value = Buffer.alloc(4);
-  value.writeInt32LE(silenceMs);
-  setSocketOption(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, value, value.length);
+  value.writeInt32LE(time);
+  return fd !== null && setSocketOption(fd, IPPROTO_TCP, option, value, value.length) === 0;
 }
