@@ -3,8 +3,8 @@
  * only when a node dies.
  */
 
-import { readFileSync } from 'node:fs';
 import { AF_UNIX, SOL_SOCKET } from '../constants.ts';
+import { bootId } from '../host/sysctls.ts';
 import { hasKubeIpvsDevice } from '../ipvs/kube-proxy.ts';
 import { check, closeFd, getSocketOption, interfaceIndex, socket } from '../libc.ts';
 import { hasLegacyTable } from '../nftables/legacy-tables.ts';
@@ -28,8 +28,7 @@ export function readBootId(): string {
   // Before Linux 5.14 this fails, and the cookie stays zero.
   getSocketOption(fd, SOL_SOCKET, SO_NETNS_COOKIE, cookie, Uint32Array.of(cookie.length));
   closeFd(fd);
-  const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
-  return `${boot}/${cookie.toString('hex')}`;
+  return `${bootId()}/${cookie.toString('hex')}`;
 }
 
 /**

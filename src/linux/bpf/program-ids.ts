@@ -4,11 +4,11 @@
  * recognize one whose clsact filter has been deleted. The kernel does not reuse ids within a boot.
  */
 
-import { readFileSync } from 'node:fs';
 import { appendFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeAtomicallySync } from '../../base/atomic-file.ts';
 import { optionalText } from '../../base/optional-files.ts';
+import { bootId } from '../host/sysctls.ts';
 import { listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts';
 import { NetlinkSocket } from '../netlink/socket.ts';
 import { queryTcx, Tcx } from './syscall.ts';
@@ -58,10 +58,6 @@ export function noteProgram(id: number, name: string): void {
 /** The name of a program of this process or an earlier agent; undefined for all others. */
 export function recordedName(id: number): string | undefined {
   return names.get(id);
-}
-
-function bootId(): string {
-  return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
 }
 
 function attachedIds(): ReadonlySet<number> {

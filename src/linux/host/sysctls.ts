@@ -194,8 +194,7 @@ function readLedger(path: string): Ledger | null {
 }
 
 function bootAndNetnsId(): string {
-  const boot = readFileSync(`${SYSCTL}/kernel/random/boot_id`, 'utf8').trim();
-  return `${boot} ${readlinkSync('/proc/self/ns/net')}`;
+  return `${bootId()} ${readlinkSync('/proc/self/ns/net')}`;
 }
 
 /** Null if the setting no longer exists, for example because its interface was deleted. */
@@ -222,4 +221,8 @@ function isWanted(name: string, value: string): boolean {
 /** The notation of sysctl(8), in which the dot in an interface's name becomes a slash. */
 export function dotted(name: string): string {
   return name.replace(/[./]/g, (separator) => (separator === '/' ? '.' : '/'));
+}
+
+export function bootId(): string {
+  return readFileSync(`${SYSCTL}/kernel/random/boot_id`, 'utf8').trim();
 }

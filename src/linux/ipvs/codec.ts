@@ -7,7 +7,8 @@ import { defined } from '../../base/assert.ts';
 import { formatIp, ipBytes, ipFamily } from '../../base/ip.ts';
 import { NLA_F_NESTED } from '../constants.ts';
 import { attribute, cString, decodeAttributes, fromCString, u32 } from '../netlink/message.ts';
-import { AF_INET, AF_INET6 } from '../sockets/socket-address.ts';
+import { afOf } from '../netlink/routing-rules.ts';
+import { AF_INET6 } from '../sockets/socket-address.ts';
 
 export const IPVS_FAMILY = 'IPVS';
 export const IPVS_VERSION = 1;
@@ -112,8 +113,6 @@ function port16(value: number): Buffer {
   bytes.writeUInt16BE(value);
   return bytes;
 }
-
-const afOf = (family: 4 | 6): number => (family === 4 ? AF_INET : AF_INET6);
 
 const keyAttributes = ({ family, mark }: IpvsServiceKey): readonly Buffer[] => [
   attribute(SVC_AF, u16(afOf(family))),

@@ -9,9 +9,8 @@ import { NETLINK_NETFILTER, TABLE } from '../nftables/nft.ts';
 import { attachFilter, type FilterStep } from '../packets/packet-socket.ts';
 import { ReadinessWatch } from '../sockets/readiness.ts';
 import { cString, decodeMessages, Header } from './message.ts';
-import { IFA_CACHEINFO, IFADDRMSG_BYTES, RTM_NEWADDR } from './rtnetlink.ts';
+import { IFA_CACHEINFO, IFADDRMSG_BYTES, NETLINK_ROUTE, RTM_NEWADDR } from './rtnetlink.ts';
 
-const NETLINK_ROUTE = 0;
 /** SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC */
 const SOCKET_TYPE = 3 | 0x800 | 0x80000;
 /** RTMGRP_LINK | RTMGRP_TC | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR of linux/rtnetlink.h. */

@@ -5,17 +5,19 @@
  */
 import { formatIp, parseIp } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
+import {
+  IPPROTO_TCP,
+  NETLINK_SOCK_DIAG,
+  SOCK_DIAG_BY_FAMILY,
+  TCP_ESTABLISHED,
+} from '../constants.ts';
 import { Errno, resultUnless, unless } from '../libc.ts';
 import type { Endpoint } from './conntrack.ts';
 import { attribute } from './message.ts';
 import { AF_INET, AF_INET6 } from './rtnetlink.ts';
 import { NetlinkSocket } from './socket.ts';
 
-const NETLINK_SOCK_DIAG = 4;
-const SOCK_DIAG_BY_FAMILY = 20;
 const SOCK_DESTROY = 21;
-const IPPROTO_TCP = 6;
-const TCP_ESTABLISHED = 1;
 const ALL_STATES = 0xffff_ffff;
 
 /**

@@ -30,6 +30,7 @@ import { listAddresses, listLinks, NETLINK_ROUTE } from '../netlink/rtnetlink.ts
 import { NetlinkSocket } from '../netlink/socket.ts';
 import {
   closePacketSocket,
+  ETH_P_ALL,
   Ethertype,
   type FilterStep,
   listenOn,
@@ -73,7 +74,6 @@ const FAST_POLL_WINDOW_MS: Millis = 50;
 const FIRST_PORT = 20_000;
 const PORTS = 10_000;
 const ETHERNET_BYTES = 14;
-const ETH_P_ALL = 3;
 /**
  * The TTL that a relay program gives a packet when it first returns it. It must match relay.bpf.c.
  */
