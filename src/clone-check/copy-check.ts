@@ -18,6 +18,7 @@ import type { Logger } from '../base/log.ts';
 import type { PeerAddress } from '../cluster/ports.ts';
 import { withoutSpeakers } from '../cluster/state/roles.ts';
 import { type ClusterState, type Member, memberById } from '../cluster/state/state.ts';
+import type { StatusDocument } from '../cluster/status/document.ts';
 import type { HostMacs } from '../linux/host/macs.ts';
 import { parseHostPort } from '../rpc/address.ts';
 import type { MemberConnection } from '../rpc/admin/member-client.ts';
@@ -116,15 +117,8 @@ async function findDuplicate(deps: CopyCheckDeps, self: Member): Promise<string 
     const macs = await deps.claimants(host);
     return macs.length === 0 ? null : `${host}, ${macs.join(' and ')}`;
   }
-  const connection = deps.connect(self, null);
-  try {
-    await connection.status({ linearizable: false });
-    return self.address;
-  } catch {
-    return null;
-  } finally {
-    connection.close();
-  }
+  const status = await statusOf(deps.connect(self, null), { linearizable: false });
+  return status === null ? null : self.address;
 }
 
 /** The time since `peer`'s last contact with the member; null unless it leads with a quorum. */
@@ -133,11 +127,18 @@ async function askLeader(
   peer: PeerAddress,
   self: Member,
 ): Promise<Millis | null> {
-  const connection = deps.connect(peer, null);
+  const status = await statusOf(deps.connect(peer, null), { linearizable: true });
+  const seen = status?.members.find(({ id }) => id === self.id);
+  return seen?.reachable === true ? seen.lastContactMs : null;
+}
+
+/** Asks once, and closes the connection. Null if the request fails. */
+async function statusOf(
+  connection: MemberConnection,
+  request: { readonly linearizable: boolean },
+): Promise<StatusDocument | null> {
   try {
-    const { members } = await connection.status({ linearizable: true });
-    const seen = members.find(({ id }) => id === self.id);
-    return seen?.reachable === true ? seen.lastContactMs : null;
+    return await connection.status(request);
   } catch {
     return null;
   } finally {
@@ -152,13 +153,8 @@ async function copied(
   where: string,
 ): Promise<OperatingError> {
   const here = [...deps.addresses].filter((address) => !isLocalOnly(address)).join(', ');
-  await Promise.all(
-    withoutSpeakers(state.members).map(async (peer) => {
-      const connection = deps.connect(peer, here);
-      await connection.status({ linearizable: false }).catch(() => undefined);
-      connection.close();
-    }),
-  );
+  const connections = withoutSpeakers(state.members).map((peer) => deps.connect(peer, here));
+  await Promise.all(connections.map((each) => statusOf(each, { linearizable: false })));
   const reset = `holdfast reset --yes${deps.suffix}`;
   const error = new OperatingError({
     code: 'node-copied',
