@@ -5,6 +5,7 @@
  */
 import type { Clock, Millis } from '../../base/clock.ts';
 import type { Prng } from '../../base/prng.ts';
+import { sameData } from '../../base/same-data.ts';
 import type { HealthCheck } from '../ports.ts';
 import type { Backend } from '../worker/backend.ts';
 import type { LateAnswer, ProbeResult } from './health.ts';
@@ -49,7 +50,7 @@ export class ProbeSchedule {
 
   /** Switches to this health check; false if it is unchanged. */
   follow(check: HealthCheck): boolean {
-    if (sameCheck(check, this.#check)) return false;
+    if (sameData(check, this.#check)) return false;
     this.#check = check;
     this.#prober = this.#deps.createProber(check);
     return true;
@@ -151,8 +152,4 @@ export class ProbeSchedule {
       else if (late.wasOk()) this.#deps.onLateSuccess(backend);
     });
   }
-}
-
-function sameCheck(a: HealthCheck, b: HealthCheck): boolean {
-  return (Object.keys({ ...a, ...b }) as (keyof HealthCheck)[]).every((key) => a[key] === b[key]);
 }

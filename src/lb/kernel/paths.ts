@@ -61,7 +61,6 @@ export interface KernelPathsDeps extends KernelDeps {
 
 type Kind = Forwarder['kind'];
 
-const success = (names: string): string => `self-test answered by ${names}`;
 const UNTRIED: Trust = { works: false, reason: 'the relay is not available on this host' };
 const LINK_UNTESTED: Trust = { works: false, reason: 'the link self-test has not passed yet' };
 
@@ -101,11 +100,11 @@ export class KernelPaths implements HostPaths {
     }
     const { selfTest, relaySelfTest, handshakes, connects, listens } = deps;
     const common = { clock, log, connects, listens, onChange };
-    this.#selfTests = new SelfTests({ ...common, selfTest, success });
+    this.#selfTests = new SelfTests({ ...common, selfTest });
     this.#relaySelfTests =
       relaySelfTest === undefined
         ? null
-        : new SelfTests({ ...common, selfTest: this.#relayTest(relaySelfTest), success });
+        : new SelfTests({ ...common, selfTest: this.#relayTest(relaySelfTest) });
     this.#handshakes =
       handshakes === undefined
         ? null

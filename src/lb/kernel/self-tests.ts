@@ -52,8 +52,6 @@ export interface SelfTestsDeps {
   readonly connects: (target: Target) => Promise<boolean>;
   /** Whether a socket listens for a backend on this host. */
   readonly listens?: ((target: Target) => Promise<boolean>) | undefined;
-  /** The reason to show when these backends replied. */
-  readonly success: (names: string) => string;
   /** Trust in some frontend changed, or its reason. */
   readonly onChange: () => void;
 }
@@ -450,7 +448,7 @@ export class SelfTests {
 
   #succeeded(record: TrustRecord, targets: readonly Target[]): void {
     const names = targets.map(({ name }) => name).join(', ');
-    const reason = this.#deps.success(names);
+    const reason = `self-test answered by ${names}`;
     if (record.trusted !== false) {
       Object.assign(record, { trusted: true, streak: 0, reason });
       return;

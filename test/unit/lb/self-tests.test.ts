@@ -34,7 +34,6 @@ class World implements SelfTest {
     clock: this.clock,
     log: silentLogger,
     selfTest: this,
-    success: (names) => `a connection to ${names} succeeded`,
     connects: async ({ address }) => this.backendLives && !this.down.has(address),
     listens: async () => this.hasListener,
     onChange: () => this.changes++,
@@ -96,7 +95,7 @@ suite('SelfTests', () => {
     const world = await trusting();
 
     assert.deepEqual(world.tried, [N2.address]);
-    assert.match(world.selfTests.trust('api').reason, /to n2 succeeded/);
+    assert.match(world.selfTests.trust('api').reason, /^self-test answered by n2$/);
   });
 
   test('keep trust while the firewall blocks direct connections too', async () => {
@@ -120,7 +119,7 @@ suite('SelfTests', () => {
     await world.clock.advance(1_000);
 
     assert.deepEqual(world.tried, [N2.address, N2.address, n3.address]);
-    assert.match(world.selfTests.trust('api').reason, /to n2, n3 succeeded/);
+    assert.match(world.selfTests.trust('api').reason, /^self-test answered by n2, n3$/);
   });
 
   test('test each path to a backend separately, because their rules differ', async () => {
@@ -144,7 +143,7 @@ suite('SelfTests', () => {
     await world.clock.advance(1);
 
     assert.deepEqual(world.ways, [...Array(4).fill('ipvs 7001'), 'ipvs 7002', 'ipvs 7003']);
-    assert.match(world.selfTests.trust('f7003').reason, /to n2, n3, n4, n5 succeeded/);
+    assert.match(world.selfTests.trust('f7003').reason, /^self-test answered by n2, n3, n4, n5$/);
   });
 
   test('find a blocked IPVS port although its first backend is down, and blame no other', async () => {
@@ -325,13 +324,12 @@ test('the relay is trusted while one member accepts, and only that member is nam
       run: async ({ address }) => (declining.has(address) ? { declined: 'declined' } : null),
       close: () => undefined,
     },
-    success: (names) => names,
     connects: async () => true,
     onChange: () => undefined,
   });
   selfTests.consider([{ ...API, path: { kind: 'relay', port: 6443 }, backends: [N2, n3] }]);
   await clock.advance(1);
-  assert.deepEqual(selfTests.trust('api'), { works: true, reason: 'n3' });
+  assert.deepEqual(selfTests.trust('api'), { works: true, reason: 'self-test answered by n3' });
 
   // After a firewall reload, all members may recover later than this host.
   for (const reload of ['first', 'second']) {
@@ -361,7 +359,6 @@ async function declining(candidate: Pick<Candidate, 'mayServe' | 'checkIntervalM
       run: async () => (member.declines ? { declined: 'declined' } : null),
       close: () => undefined,
     },
-    success: (names) => names,
     connects: async () => true,
     onChange: () => undefined,
   });
