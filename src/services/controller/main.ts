@@ -28,10 +28,9 @@ function main(): void {
   const allocations = new Map<string, Allocation>();
   const owners = new Map<string, string>();
   const pending: ((error: string | null) => void)[] = [];
-  const probes = new Map<number, (inUse: readonly AddressInUse[]) => void>();
+  const probes = new Requests<readonly AddressInUse[]>();
   const answers = new Requests<readonly AddressReply[]>();
   let former: readonly FormerAddress[] = [];
-  let probeId = 0;
   let latest: ControllerConfig | undefined;
   const config = (): ControllerConfig => defined(latest, 'the configuration');
   const parent = parentChannel<ToController, FromController>();
@@ -47,11 +46,7 @@ function main(): void {
         tokenConfig(target, () => tokenOf(config())),
         { awaitsAdmission: true },
       ),
-    probe: (addresses) =>
-      new Promise((resolve) => {
-        probes.set(++probeId, resolve);
-        parent.send({ kind: 'probe', id: probeId, addresses });
-      }),
+    probe: (addresses) => probes.request((id) => parent.send({ kind: 'probe', id, addresses })),
     findAnswers: (addresses) =>
       answers.request((id) => parent.send({ kind: 'find-answers', id, addresses })),
     commit: (change) =>
@@ -72,10 +67,8 @@ function main(): void {
     }
     if (message.kind === 'done') pending.shift()?.(message.error);
     else if (message.kind === 'former') former = message.former;
-    else if (message.kind === 'probed') {
-      probes.get(message.id)?.(message.inUse);
-      probes.delete(message.id);
-    } else if (message.kind === 'allocations') {
+    else if (message.kind === 'probed') probes.settle(message.id, message.inUse);
+    else if (message.kind === 'allocations') {
       for (const address of message.remove) allocations.delete(address);
       for (const allocation of message.put) allocations.set(allocation.address, allocation);
     } else if (message.kind === 'owners') {
