@@ -2,7 +2,7 @@
 
 import { hasManyBackends } from '../../base/thresholds.ts';
 import { listApiServers } from '../../cluster/api-servers.ts';
-import { Control, type ControlPorts } from '../../cluster/control.ts';
+import { type ControlPorts, createControl } from '../../cluster/control.ts';
 import { StopTurns } from '../../cluster/grants/stop-turns.ts';
 import { memberAddressProblem, subnetProblem } from '../../cluster/spec/vip-address.ts';
 import { memberName } from '../../cluster/state/state.ts';
@@ -86,8 +86,8 @@ export function wireRpc(c: Components): Rpc {
     membershipOf: (id) => membershipOf(c.node.view().state, id),
     voterNames: () =>
       c.node.view().state.members.flatMap(({ name, joinsAs }) => (joinsAs === 'voter' ? name : [])),
-    operations: new Control(ports),
-    forwarded: new Control({ ...ports, peer: null }),
+    operations: createControl(ports),
+    forwarded: createControl({ ...ports, peer: null }),
     apiServers: (token, onlyPorts) =>
       listApiServers(
         c.node.view(),

@@ -6,7 +6,7 @@ import { defined } from '../../../src/base/assert.ts';
 import type { Millis } from '../../../src/base/clock.ts';
 import { OperatingError } from '../../../src/base/errors.ts';
 import { LATE_REPLY_MS } from '../../../src/base/silence.ts';
-import { Control, type ControlPorts } from '../../../src/cluster/control.ts';
+import { type ControlPorts, createControl } from '../../../src/cluster/control.ts';
 import { HostReports } from '../../../src/cluster/findings/host-reports.ts';
 import { hostSettingFaults } from '../../../src/cluster/findings/host-settings.ts';
 import { FindingsSender } from '../../../src/cluster/findings/sender.ts';
@@ -126,8 +126,8 @@ export class Agent {
       ),
       // The other ports serve operations on certificates, events and frontends, which no step uses.
     } satisfies Partial<ControlPorts> as Partial<ControlPorts> as ControlPorts;
-    this.control = new Control(ports);
-    this.#forwarded = new Control({ ...ports, peer: null });
+    this.control = createControl(ports);
+    this.#forwarded = createControl({ ...ports, peer: null });
     this.#services.start();
     this.#reachability.start();
     this.#sendFindings(sources);

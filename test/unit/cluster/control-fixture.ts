@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 import { OperatingError } from '../../../src/base/errors.ts';
-import { Control } from '../../../src/cluster/control.ts';
+import { createControl } from '../../../src/cluster/control.ts';
 import type { AdmitRequest, CreatedToken, Operations } from '../../../src/cluster/operations.ts';
 import type { CertificateSigner, Crypto } from '../../../src/cluster/ports.ts';
 import { FORMAT_VERSION } from '../../../src/cluster/state/state.ts';
@@ -32,7 +32,7 @@ export class Lab {
   /** @param alone calls no other member, as for a forwarded request */
   control(id: string, alone = false): Operations {
     const { node } = this.cluster.host(id);
-    const control = new Control({
+    const control = createControl({
       observations: new Observations(),
       node,
       clock: this.cluster.clock,
