@@ -11,92 +11,63 @@ import { errorCode, OperatingError } from '../base/errors.ts';
 import { migrationNote, type Paths } from '../config/paths.ts';
 import type { Election } from './vrrp-advertiser.ts';
 
-export interface MigratedPools {
-  readonly pools: readonly string[];
-  /** Those of `pools` that only assign addresses, and do not announce them. */
-  readonly unannounced?: readonly string[] | undefined;
-}
+const strings = z.array(z.string()).readonly();
+const path = z.string().nullable();
 
-export interface KubernetesRecord extends MigratedPools {
-  readonly kubeconfig: string;
+const electionSchema: z.ZodType<Election> = z.object({
+  interface: z.string(),
+  version: z.union([z.literal(2), z.literal(3)]),
+  routerId: z.int(),
+  advertMs: z.int(),
+  password: z.string().nullable(),
+  source: z.string().nullable(),
+  peers: strings,
+  group: z.string().optional(),
+  addresses: strings,
+});
+
+const leaseSchema = z.object({
+  namespace: z.string(),
+  name: z.string(),
+  kubeconfig: z.string(),
+  /** The identity of this host's kube-vip. */
+  identity: z.string().optional(),
+});
+
+const kubernetesSchema = z.object({
+  kubeconfig: z.string(),
   /** API paths of the old tool's DaemonSets and Deployments. */
-  readonly workloads: readonly string[];
-  readonly isRouted: boolean;
+  workloads: strings,
+  pools: strings,
+  /** Those of `pools` that only assign addresses, and do not announce them. */
+  unannounced: strings.optional(),
+  isRouted: z.boolean(),
   /** Holdfast was connected to Kubernetes before the migration. */
-  readonly wasConnected: boolean;
-}
+  wasConnected: z.boolean(),
+});
 
-export interface MigrationRecord {
-  readonly version: 1;
+const recordSchema = z.object({
+  version: z.literal(1),
   /**
    * `begun` while `migrate run` is under way. `taken` once it has stopped the old tool on this host
    * and passed its checks.
    */
-  readonly phase: 'begun' | 'taken';
-  readonly vips: readonly string[];
-  readonly elections: readonly Election[];
-  /** kube-vip's Lease and the kubeconfig that may update it; null for other tools. */
-  readonly lease: {
-    readonly namespace: string;
-    readonly name: string;
-    readonly kubeconfig: string;
-    /** The identity of this host's kube-vip. */
-    readonly identity?: string | undefined;
-  } | null;
-  /** Present if the old tool runs in Kubernetes, as kube-vip and MetalLB do. */
-  readonly kubernetes?: KubernetesRecord | undefined;
-  /** The frontends that were not migrated, and that HAProxy must therefore go on serving. */
-  readonly left: readonly string[];
-  readonly leftWithNginx?: readonly string[] | undefined;
-  /** The old tools' configuration files. */
-  readonly files: {
-    readonly keepalived: string | null;
-    readonly haproxy: string | null;
-    readonly nginx?: string | null | undefined;
-    readonly kubeVip: string | null;
-  };
-}
-
-const path = z.string().nullable();
-const recordSchema = z.object({
-  version: z.literal(1),
   phase: z.enum(['begun', 'taken']),
-  vips: z.array(z.string()),
-  elections: z.array(
-    z.object({
-      interface: z.string(),
-      version: z.union([z.literal(2), z.literal(3)]),
-      routerId: z.int(),
-      advertMs: z.int(),
-      password: z.string().nullable(),
-      source: z.string().nullable(),
-      peers: z.array(z.string()),
-      group: z.string().optional(),
-      addresses: z.array(z.string()),
-    }),
-  ),
-  lease: z
-    .object({
-      namespace: z.string(),
-      name: z.string(),
-      kubeconfig: z.string(),
-      identity: z.string().optional(),
-    })
-    .nullable(),
-  kubernetes: z
-    .object({
-      kubeconfig: z.string(),
-      workloads: z.array(z.string()),
-      pools: z.array(z.string()),
-      unannounced: z.array(z.string()).optional(),
-      isRouted: z.boolean(),
-      wasConnected: z.boolean(),
-    })
-    .optional(),
-  left: z.array(z.string()),
-  leftWithNginx: z.array(z.string()).optional(),
+  vips: strings,
+  elections: z.array(electionSchema).readonly(),
+  /** kube-vip's Lease and the kubeconfig that may update it; null for other tools. */
+  lease: leaseSchema.nullable(),
+  /** Present if the old tool runs in Kubernetes, as kube-vip and MetalLB do. */
+  kubernetes: kubernetesSchema.optional(),
+  /** The frontends that were not migrated, and that HAProxy must therefore go on serving. */
+  left: strings,
+  leftWithNginx: strings.optional(),
+  /** The old tools' configuration files. */
   files: z.object({ keepalived: path, haproxy: path, nginx: path.optional(), kubeVip: path }),
 });
+
+export type MigrationRecord = Readonly<z.output<typeof recordSchema>>;
+export type MigratedPools = Pick<z.output<typeof kubernetesSchema>, 'pools' | 'unannounced'>;
 
 /**
  * Null if no migration is in progress.
