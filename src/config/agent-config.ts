@@ -14,50 +14,8 @@ import {
   formatEndpoint,
   parseEndpoint,
 } from './endpoint.ts';
-import { type HooksConfig, hooksSchema } from './hooks-config.ts';
+import { hooksSchema } from './hooks-config.ts';
 import { namePattern, nameRule } from './names.ts';
-
-export interface AgentConfig {
-  readonly node: { readonly id: string; readonly name: string };
-  readonly cluster: { readonly id: string; readonly name: string };
-  readonly role: 'voter' | 'witness' | 'speaker';
-  /** `host:port` on which members and joiners are served. */
-  readonly listen: string;
-  /** `host:port` at which the peers reach this node. */
-  readonly advertise: string;
-  readonly http: {
-    /** `host:port` of the status page, livez, readyz and metrics. */
-    readonly listen: string;
-    /** PEM files. Clients with a certificate signed by `clientCa` get read access. */
-    readonly tls?:
-      | {
-          readonly certificate: string;
-          readonly key: string;
-          readonly clientCa?: string | undefined;
-        }
-      | undefined;
-    /** Clients that present the token in this file get read access. */
-    readonly tokenFile?: string | undefined;
-  };
-  /**
-   * This host's interface for every VIP that `interfaces` does not name. If null, the VIP's subnet
-   * decides.
-   */
-  readonly interface: string | null;
-  /** This host's interface for a VIP, by its canonical address. */
-  readonly interfaces: Readonly<Record<string, string>>;
-  /** How long a preferred host must be eligible before this node transfers leadership to it. */
-  readonly preemptDelaySeconds: number;
-  /** The ARP packets per second that this host's switch ports allow. */
-  readonly arpRateLimit?: number | undefined;
-  /** False lets packets reach the ports of a Service VIP that none of its Services lists. */
-  readonly filterServicePorts?: boolean | undefined;
-  readonly hooks?: HooksConfig | undefined;
-  readonly log: {
-    readonly level: 'debug' | 'info' | 'warn' | 'error';
-    readonly format: 'text' | 'json';
-  };
-}
 
 export const apiVersion = 'holdfast/v1';
 /**
@@ -92,8 +50,11 @@ const file = text(/^\/[^\0]{1,4095}$/, 'an absolute file path');
 
 const http = z
   .strictObject({
+    /** `host:port` of the status page, livez, readyz and metrics. */
     listen: endpoint(DEFAULT_HTTP_PORT).default(defaultHttpListen),
+    /** PEM files. Clients with a certificate signed by `clientCa` get read access. */
     tls: z.strictObject({ certificate: file, key: file, clientCa: file.optional() }).optional(),
+    /** Clients that present the token in this file get read access. */
     tokenFile: file.optional(),
   })
   .prefault({});
@@ -104,21 +65,31 @@ export const agentSchema = z.strictObject({
   node: z.strictObject({ id, name }),
   cluster: z.strictObject({ id, name }),
   role: z.enum(['voter', 'witness', 'speaker']).default('voter'),
+  /** `host:port` on which members and joiners are served. */
   listen: endpoint(DEFAULT_GRPC_PORT).default(defaultListen),
+  /** `host:port` at which the peers reach this node. */
   advertise: endpoint(DEFAULT_GRPC_PORT),
   http,
+  /**
+   * This host's interface for every VIP that `interfaces` does not name. If null, the VIP's subnet
+   * decides.
+   */
   interface: interfaceName.nullable().default(null),
+  /** This host's interface for a VIP, by its canonical address. */
   interfaces: z.record(z.string(), interfaceName).default({}),
+  /** How long a preferred host must be eligible before this node transfers leadership to it. */
   preemptDelaySeconds: z
     .int({ error: 'must be a whole number of seconds' })
     .min(1, { error: 'must be at least 1' })
     .max(3600, { error: 'must be at most 3600' })
     .default(DEFAULT_PREEMPT_DELAY_SECONDS),
+  /** The ARP packets per second that this host's switch ports allow. */
   arpRateLimit: z
     .int({ error: 'must be a whole number of packets per second' })
     .min(10, { error: 'must be at least 10' })
     .max(10_000, { error: 'must be at most 10000' })
     .optional(),
+  /** False lets packets reach the ports of a Service VIP that none of its Services lists. */
   filterServicePorts: z.boolean().optional(),
   hooks: hooksSchema.optional(),
   log: z
@@ -128,6 +99,8 @@ export const agentSchema = z.strictObject({
     })
     .prefault({}),
 });
+
+export type AgentConfig = Readonly<Omit<z.output<typeof agentSchema>, 'apiVersion' | 'kind'>>;
 
 /**
  * @param document the parsed YAML of the file at `path`
