@@ -7,12 +7,7 @@ import { MAX_ADMIN_REPLY_BYTES } from '../limits.ts';
 import { callUnary } from '../unary.ts';
 import { wireOf } from './codec.ts';
 import { type AdminConnection, type AdminOptions, agentDown } from './connection.ts';
-import {
-  type OperationArgs,
-  type OperationName,
-  type OperationResult,
-  operationsBy,
-} from './operations.ts';
+import { operationsBy } from './operations.ts';
 
 /**
  * The default timeout of a call. It is long enough for a change to be forwarded to the leader and
@@ -38,10 +33,7 @@ export function adminCalls(options: AdminOptions): AdminConnection {
     // The authority of a Unix socket would be its path, which HTTP/2 does not allow.
     'grpc.default_authority': 'localhost',
   });
-  const ask = async <K extends OperationName>(
-    name: K,
-    args: OperationArgs<K>,
-  ): Promise<OperationResult<K>> => {
+  const calls = operationsBy(async (name, args) => {
     const wire = wireOf(name);
     const reply = await callUnary({
       client,
@@ -54,8 +46,8 @@ export function adminCalls(options: AdminOptions): AdminConnection {
       explain: (error) => explain(error, options.socketPath),
     });
     return wire.readReply(reply);
-  };
-  return { ...operationsBy(ask), close: () => client.close() };
+  });
+  return { ...calls, close: () => client.close() };
 }
 
 function isLocalStatus(name: keyof Operations, args: readonly unknown[]): boolean {

@@ -61,15 +61,11 @@ export class Forwarder {
    */
   operationsOf(id: string): Operations {
     if (id === this.#options.tls.nodeId) return this.#options.forwarded;
-    const ask = async <K extends OperationName>(
-      name: K,
-      args: OperationArgs<K>,
-    ): Promise<OperationResult<K>> => {
+    return operationsBy(async (name, args) => {
       const peer = this.#options.peerOf(id);
       if (peer === null || this.#closed) throw unknownPeer(id);
       return call(this.#clientTo(peer), name, args);
-    };
-    return operationsBy(ask);
+    });
   }
 
   /** @param mayForward false for what another node forwarded to us. */

@@ -16,13 +16,7 @@ import { judgeMember } from '../tls/client.ts';
 import type { NodeTls } from '../tls/material.ts';
 import { callUnary } from '../unary.ts';
 import { wireOf } from './codec.ts';
-import {
-  type OperationArgs,
-  type OperationName,
-  type OperationResult,
-  operations,
-  operationsBy,
-} from './operations.ts';
+import { operations, operationsBy } from './operations.ts';
 
 const CONNECT_TIMEOUT_MS: Millis = 1_000;
 /** A host that accepted the connection is alive, but may need seconds for TLS if it is busy. */
@@ -79,10 +73,7 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
     'grpc.client_idle_timeout_ms': CLOSE_IDLE_MS,
   });
   let repliedAt: Millis = 0;
-  const ask = async <K extends OperationName>(
-    name: K,
-    args: OperationArgs<K>,
-  ): Promise<OperationResult<K>> => {
+  const calls = operationsBy(async (name, args) => {
     const isIdle =
       clock.now() - repliedAt >= TRUSTED_FOR_MS &&
       client.getChannel().getConnectivityState(false) === connectivityState.READY;
@@ -104,9 +95,9 @@ export function memberClient(options: MemberClientOptions): MemberConnection {
     });
     repliedAt = clock.now();
     return wire.readReply(reply);
-  };
+  });
   return {
-    ...operationsBy(ask),
+    ...calls,
     close() {
       client.close();
       credentials.abandon();

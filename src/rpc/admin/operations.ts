@@ -10,7 +10,8 @@ import { fromJoinReply, fromJoinRequest, toJoinReply, toJoinRequest } from '../j
 
 export type OperationName = keyof Operations;
 export type OperationArgs<K extends OperationName> = Parameters<Operations[K]>;
-export type OperationResult<K extends OperationName> = Awaited<ReturnType<Operations[K]>>;
+export type OperationResult<K extends OperationName> =
+  ReturnType<Operations[K]> extends Promise<infer Result> ? Result : never;
 
 /**
  * A deeply read-only `T`. The generated message types have mutable arrays, although encoding only
@@ -266,13 +267,8 @@ export function call<K extends OperationName>(
 export type Handlers = Operations & { requireLeader(): void };
 
 export function withLeaderCheck(handlers: Handlers): Operations {
-  return operationsBy(
-    async <K extends OperationName>(
-      name: K,
-      args: OperationArgs<K>,
-    ): Promise<OperationResult<K>> => {
-      if (operations[name].leaderOnly) handlers.requireLeader();
-      return call(handlers, name, args);
-    },
-  );
+  return operationsBy(async (name, args) => {
+    if (operations[name].leaderOnly) handlers.requireLeader();
+    return call(handlers, name, args);
+  });
 }
