@@ -5,29 +5,15 @@
 import { isDeepStrictEqual } from 'node:util';
 import { OperatingError } from '../base/errors.ts';
 import { type AddressPort, canonicalIp, hostPort } from '../base/ip.ts';
-import type {
-  FrontendSpec,
-  HealthCheckSpec,
-  PoolSpec,
-  Spec,
-  StaticBackend,
-  VipSpec,
-} from '../cluster/spec/spec.ts';
+import type { FrontendSpec, PoolSpec, Spec, StaticBackend, VipSpec } from '../cluster/spec/spec.ts';
 
 export type SpecEdit = (spec: Spec) => Spec;
 
-export interface NewFrontend {
-  readonly name: string;
+export interface NewFrontend extends Omit<FrontendSpec, 'vip' | 'backends' | 'http'> {
   /** Null selects the spec's only VIP. */
   readonly vip: string | null;
-  readonly port: number;
-  readonly protocol: FrontendSpec['protocol'];
-  readonly dataPath: FrontendSpec['dataPath'];
-  readonly scheduler: FrontendSpec['scheduler'];
-  readonly prefer: FrontendSpec['prefer'];
   /** The port on which every member serves as a backend; null if the members are no backends. */
   readonly memberPort: number | null;
-  readonly healthCheck: HealthCheckSpec;
 }
 
 export function addVip(

@@ -8,6 +8,7 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { plainAddress } from '../base/ip.ts';
 import type { ApiServers } from '../cluster/api-servers.ts';
+import type { Control } from '../cluster/control.ts';
 import type { Operations } from '../cluster/operations.ts';
 import type { PeerAddress, Transport } from '../cluster/ports.ts';
 import type { TimeAlarm } from '../pki/inspect.ts';
@@ -15,7 +16,7 @@ import type { NodeId } from '../raft/types.ts';
 import { type HostPort, parseHostPort } from './address.ts';
 import { Forwarder } from './admin/leader-forwarder.ts';
 import { type LocalPeerOf, type LocalServer, openLocalServer } from './admin/local-server.ts';
-import { type Handlers, withLeaderCheck } from './admin/operations.ts';
+import { withLeaderCheck } from './admin/operations.ts';
 import { adminService } from './admin/service.ts';
 import type { BootstrapService } from './bootstrap/server.ts';
 import { DiscoveryServer } from './discovery/discovery-server.ts';
@@ -44,9 +45,9 @@ export interface RpcOptions extends Omit<RaftTransportOptions, 'tls' | 'onTimeAl
    * This node's own handlers. If one fails with `not-leader`, the request is forwarded to the
    * leader.
    */
-  readonly operations: Handlers;
+  readonly operations: Control;
   /** The handlers for requests that another member has forwarded here; see {@link Forwarder}. */
-  readonly forwarded: Handlers;
+  readonly forwarded: Control;
   /** Lists the API servers; throws unless the token permits that. */
   readonly apiServers: (token: string, ports?: readonly number[]) => ApiServers;
   readonly bootstrap?: BootstrapService;

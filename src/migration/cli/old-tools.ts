@@ -14,7 +14,7 @@ import { parseNginx } from '../nginx.ts';
 import type { OldTools } from '../plan.ts';
 import { refused } from '../source.ts';
 import type { Inventory } from './kubernetes/inspect.ts';
-import { isDeployedFrom } from './services.ts';
+import { isDeployedFrom, type OldFiles } from './services.ts';
 
 export interface OldToolOptions {
   readonly keepalived?: string;
@@ -31,12 +31,7 @@ export interface OldToolOptions {
 export interface FoundTools extends OldTools {
   readonly inventory?: Inventory | undefined;
   /** The path of each tool's configuration file, or null if it has none. */
-  readonly files: {
-    readonly keepalived: string | null;
-    readonly haproxy: string | null;
-    readonly nginx?: string | null;
-    readonly kubeVip: string | null;
-  };
+  readonly files: OldFiles;
 }
 
 type Host = Pick<Context, 'terminal' | 'hostAddresses'>;

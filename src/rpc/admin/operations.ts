@@ -4,6 +4,7 @@
  * because every CLI command loads this file.
  */
 import type { AdminService, Certificate, Document } from '../../../proto/gen/admin.ts';
+import type { Control } from '../../cluster/control.ts';
 import type { CertificateInfo, Operations } from '../../cluster/operations.ts';
 import type { Access } from '../../cluster/permissions.ts';
 import { fromJoinReply, fromJoinRequest, toJoinReply, toJoinRequest } from '../join/codec.ts';
@@ -263,10 +264,7 @@ export function call<K extends OperationName>(
   return method.apply(target, args);
 }
 
-/** A member's handlers. `requireLeader` throws `not-leader`. */
-export type Handlers = Operations & { requireLeader(): void };
-
-export function withLeaderCheck(handlers: Handlers): Operations {
+export function withLeaderCheck(handlers: Control): Operations {
   return operationsBy(async (name, args) => {
     if (operations[name].leaderOnly) handlers.requireLeader();
     return call(handlers, name, args);

@@ -9,6 +9,7 @@ import { type Clock, systemClock } from '../../../src/base/clock.ts';
 import { OperatingError } from '../../../src/base/errors.ts';
 import { silentLogger } from '../../../src/base/log.ts';
 import { prng } from '../../../src/base/prng.ts';
+import type { Control } from '../../../src/cluster/control.ts';
 import type { Operations } from '../../../src/cluster/operations.ts';
 import type { PeerAddress } from '../../../src/cluster/ports.ts';
 import { certificateSigner, loadCa } from '../../../src/pki/ca.ts';
@@ -21,7 +22,7 @@ import {
   type KeyedCertificate,
 } from '../../../src/pki/issue.ts';
 import type { Heartbeat, Message } from '../../../src/raft/message.ts';
-import { type Handlers, operationsBy } from '../../../src/rpc/admin/operations.ts';
+import { operationsBy } from '../../../src/rpc/admin/operations.ts';
 import { Rpc, type RpcOptions } from '../../../src/rpc/server.ts';
 import { PREFLIGHT_TIMEOUT_MS } from '../../../src/rpc/tls/client.ts';
 import type { TlsMaterial } from '../../../src/rpc/tls/material.ts';
@@ -30,7 +31,7 @@ import type { MembershipStatus } from '../../../src/rpc/tls/peer-identity.ts';
 export const clusterId = 'c-1';
 
 /** Operations of which each test fills in what it needs. */
-export function operationsOf(given: Partial<Handlers>): Handlers {
+export function operationsOf(given: Partial<Control>): Control {
   const missing = operationsBy(async (name) => {
     throw new OperatingError({ code: 'not-in-this-test', message: `${name} does not exist` });
   });

@@ -2,6 +2,7 @@
  * Converts the pools and BGP peers of a migration plan into Holdfast's Kubernetes resources. Pure.
  */
 import { OperatingError } from '../../../base/errors.ts';
+import type { Fields } from '../../../base/json.ts';
 import { specBody } from '../../../cluster/spec/document.ts';
 import { resourceApiVersion as apiVersion, type Kind } from '../../../services/resources/kinds.ts';
 import type { OldServices, PeerPassword } from '../../kubernetes/services.ts';
@@ -13,8 +14,6 @@ import { blocker, note, type Remark } from '../../source.ts';
  * password elsewhere, the operator is asked to create a Secret in this namespace.
  */
 const secretNamespace = 'kube-system';
-
-type Fields = Readonly<Record<string, unknown>>;
 
 export interface Resource {
   readonly apiVersion: string;
