@@ -3,13 +3,7 @@
  * or without an agent and before `init`, needs no quorum, and repairs nothing.
  */
 
-import {
-  type OutputOptions,
-  pathsOf,
-  print,
-  type Register,
-  withOutput,
-} from '../../cli-common/context.ts';
+import { type OutputOptions, print, type Register, withOutput } from '../../cli-common/context.ts';
 
 export const registerDoctor: Register = (program, context, done) => {
   withOutput(program.command('doctor').description('check this host and suggest fixes')).action(
@@ -18,7 +12,7 @@ export const registerDoctor: Register = (program, context, done) => {
       const { documentOf, doctorText } = await import('../doctor/check.ts');
       const { hostChecks } = await import('../doctor/host-checks.ts');
       const { nodeChecks } = await import('../doctor/node-checks.ts');
-      const facts = await gather(context, pathsOf(options));
+      const facts = await gather(context, options);
       const document = documentOf([...nodeChecks(facts), ...hostChecks(facts)]);
       print(context, options, document, doctorText(document));
       return document.verdict === 'fail' ? 1 : 0;

@@ -4,8 +4,8 @@
  */
 import { sleep } from '../../base/clock.ts';
 import { describeError, errorCode } from '../../base/errors.ts';
-import type { Context } from '../../cli-common/context.ts';
-import type { StatusDocument } from '../../cluster/status/document.ts';
+import { type CommonOptions, type Context, pathsOf, withAgent } from '../../cli-common/context.ts';
+import type { Operations } from '../../cluster/operations.ts';
 import type { Paths } from '../../config/paths.ts';
 import { isNamespaceLocked } from '../../linux/process/netns-lock.ts';
 import { readStatusOffline, whyAside } from '../offline.ts';
@@ -15,12 +15,14 @@ import { PATIENCE_MS } from './patience.ts';
 const POLL_EVERY_MS = 100;
 const LONG = `${PATIENCE_MS / 1_000} s`;
 
-export async function askAgent(context: Context, paths: Paths): Promise<AgentFacts> {
+export async function askAgent(context: Context, options: CommonOptions): Promise<AgentFacts> {
   const { clock } = context;
+  const paths = pathsOf(options);
+  const ask = (agent: Operations) => agent.status({ linearizable: false });
   const end = clock.now() + PATIENCE_MS;
   for (;;) {
     try {
-      const value = await agentsView(context, paths);
+      const value = await withAgent(context, options, ask, PATIENCE_MS);
       return { status: { value }, agentRuns: true, agentError: null };
     } catch (error) {
       const code = errorCode(error);
@@ -45,15 +47,6 @@ export async function askAgent(context: Context, paths: Paths): Promise<AgentFac
       }
       await sleep(clock, POLL_EVERY_MS);
     }
-  }
-}
-
-async function agentsView(context: Context, paths: Paths): Promise<StatusDocument> {
-  const agent = await context.connect(paths, context.clock, PATIENCE_MS);
-  try {
-    return await agent.status({ linearizable: false });
-  } finally {
-    agent.close();
   }
 }
 

@@ -4,9 +4,8 @@
  * few of them back.
  */
 import { optionalText } from '../../base/optional-files.ts';
-import { type Context, withAgent } from '../../cli-common/context.ts';
+import { type CommonOptions, type Context, withAgent } from '../../cli-common/context.ts';
 import { localSpec } from '../../cli-common/spec-change.ts';
-import type { Paths } from '../../config/paths.ts';
 import { commandLines } from '../../linux/host/inspection.ts';
 import { refusalOf } from '../rebalance/refusals.ts';
 import { areEven, sharesOf } from '../rebalance/shares.ts';
@@ -20,11 +19,14 @@ const MANIFEST = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 const FEW_SHARE = 0.5;
 
 /** Null if this host has no API server, or it cannot be inspected. */
-export async function apiServerOf(context: Context, paths: Paths): Promise<ApiServerFacts | null> {
+export async function apiServerOf(
+  context: Context,
+  options: CommonOptions,
+): Promise<ApiServerFacts | null> {
   const words = commandLines([PROGRAM]).get(PROGRAM) ?? manifestWords();
   if (words === null) return null;
   const sendsAway = hasGoaway(words);
-  return { sendsAway, spread: sendsAway ? [] : await spreadFrontends(context, paths) };
+  return { sendsAway, spread: sendsAway ? [] : await spreadFrontends(context, options) };
 }
 
 function manifestWords(): readonly string[] | null {
@@ -43,8 +45,10 @@ export function hasGoaway(words: readonly string[]): boolean {
   return at >= 0 && Number(value) > 0;
 }
 
-async function spreadFrontends(context: Context, paths: Paths): Promise<readonly string[]> {
-  const options = paths.given === null ? {} : { dataDir: paths.given };
+async function spreadFrontends(
+  context: Context,
+  options: CommonOptions,
+): Promise<readonly string[]> {
   try {
     const spec = await withAgent(context, options, localSpec);
     return spec.frontends.filter((each) => refusalOf(each) === null).map(({ name }) => name);

@@ -6,11 +6,10 @@ import { type Clock, type Millis, within } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { atOnce } from '../../base/slices.ts';
 import { tcpAnswer } from '../../base/tcp-probe.ts';
-import type { Context } from '../../cli-common/context.ts';
+import { type CommonOptions, type Context, withAgent } from '../../cli-common/context.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
-import type { KubernetesStatus } from '../../cluster/kubernetes.ts';
+import type { Operations } from '../../cluster/operations.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
-import type { Paths } from '../../config/paths.ts';
 import { proxyKind } from '../../linux/avoidance/host.ts';
 import { avoidScript } from '../../linux/avoidance/rules.ts';
 import type { Inspected } from '../../linux/host/inspection.ts';
@@ -26,10 +25,12 @@ const CONNECT_MS: Millis = 4_000;
 /** Null without a connection to Kubernetes. Needs root and a leader. */
 export async function gatherDeadNodes(
   context: Context,
-  paths: Paths,
+  options: CommonOptions,
   document: StatusDocument,
 ): Promise<Inspected<DeadNodeFacts> | null> {
-  const status = await askLeader(context, paths);
+  const askLeader = (agent: Operations) =>
+    within(context.clock, PATIENCE_MS, agent.kubernetesStatus());
+  const status = await withAgent(context, options, askLeader, PATIENCE_MS);
   if (status === null) return document.services ? { unknown: 'the leader does not answer' } : null;
   if (!status.connected) return null;
   const {
@@ -52,15 +53,6 @@ export async function gatherDeadNodes(
   const { nodesWithoutMember = [], cilium } = controller;
   const value = { avoids, marks, steering, filteredKubelets, nodesWithoutMember };
   return { value: { ...value, ...(cilium && { cilium }) } };
-}
-
-async function askLeader(context: Context, paths: Paths): Promise<KubernetesStatus | null> {
-  const agent = await context.connect(paths, context.clock, PATIENCE_MS);
-  try {
-    return await within(context.clock, PATIENCE_MS, agent.kubernetesStatus());
-  } finally {
-    agent.close();
-  }
 }
 
 async function filteredAmong(clock: Clock, kubelets: readonly MemberKubelet[]): Promise<string[]> {

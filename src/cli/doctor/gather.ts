@@ -11,7 +11,7 @@ import type { Clock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
 import { probeTcp } from '../../base/tcp-probe.ts';
-import type { Context } from '../../cli-common/context.ts';
+import { type CommonOptions, type Context, pathsOf } from '../../cli-common/context.ts';
 import { announcementOf } from '../../cluster/spec/routing.ts';
 import { withoutSpeakers } from '../../cluster/state/roles.ts';
 import type { MemberStatus, StatusDocument } from '../../cluster/status/document.ts';
@@ -89,9 +89,10 @@ interface Host {
   readonly ours: readonly VipPlacement[];
 }
 
-export async function gather(context: Context, paths: Paths): Promise<DoctorFacts> {
+export async function gather(context: Context, options: CommonOptions): Promise<DoctorFacts> {
   const { clock } = context;
-  const agent = await patiently(context, 'the agent', askAgent(context, paths));
+  const paths = pathsOf(options);
+  const agent = await patiently(context, 'the agent', askAgent(context, options));
   const document = 'value' in agent.status ? agent.status.value : null;
   const config = await readAgentConfigIfThere(paths.config).catch(() => null);
   const host = readHost(clock);
@@ -116,7 +117,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
       inspectAsync(() => measureDisk(clock, paths)),
     ),
     canAskLeader
-      ? patiently(context, 'the other nodes', gatherDeadNodes(context, paths, document)).catch(
+      ? patiently(context, 'the other nodes', gatherDeadNodes(context, options, document)).catch(
           (error: unknown) => ({ unknown: describeError(error) }),
         )
       : null,
@@ -182,7 +183,7 @@ export async function gather(context: Context, paths: Paths): Promise<DoctorFact
       savedTables: savedTables(),
       otherVipManagers: running(OTHER_VIP_MANAGERS),
     },
-    apiServer: agent.agentRuns ? await apiServerOf(context, paths) : null,
+    apiServer: agent.agentRuns ? await apiServerOf(context, options) : null,
   };
 }
 

@@ -23,7 +23,7 @@ import { readFiles, readJournal, readMetrics, readUnit, readVersions } from './n
 export function supportParts(context: Context, options: OutputOptions): readonly Part[] {
   const paths = pathsOf(options);
   const status = once(() => readStatus(context, options));
-  const findings = once(() => gather(context, paths));
+  const findings = once(() => gather(context, options));
   const part = (name: string, what: string, read: Part['read']): Part => ({ name, what, read });
   return [
     part('versions.txt', 'versions of Holdfast and the platform', readVersions),
