@@ -29,10 +29,11 @@ export async function askAgent(context: Context, options: CommonOptions): Promis
       const aside = whyAside(paths);
       if (aside !== null) {
         const agentRuns = await isNamespaceLocked();
-        return { ...(await away(context, paths)), agentRuns, aside };
+        return { status: await away(context, paths), agentRuns, agentError: null, aside };
       }
       if (code === 'timeout') {
-        return silent(context, paths, `it is running but has not answered for ${LONG}`);
+        const agentError = `it is running but has not answered for ${LONG}`;
+        return { status: await away(context, paths), agentRuns: true, agentError };
       }
       if (code !== 'agent-down') {
         // An agent is running, but rejected this user or this request.
@@ -41,31 +42,24 @@ export async function askAgent(context: Context, options: CommonOptions): Promis
         return { status, agentRuns: true, agentError: why };
       }
       if (!(await isNamespaceLocked()))
-        return { ...(await away(context, paths)), agentRuns: false };
+        return { status: await away(context, paths), agentRuns: false, agentError: null };
       if (clock.now() >= end) {
-        return silent(context, paths, `it has been starting or stopping for ${LONG}`);
+        const agentError = `it has been starting or stopping for ${LONG}`;
+        return { status: await away(context, paths), agentRuns: true, agentError };
       }
       await sleep(clock, POLL_EVERY_MS);
     }
   }
 }
 
-async function silent(context: Context, paths: Paths, why: string): Promise<AgentFacts> {
-  const { status } = await away(context, paths);
-  return { status, agentRuns: true, agentError: why };
-}
-
 /** The status from the disk and the kernel; `value: null` if this host is not a node yet. */
-async function away(
-  { clock, environment }: Context,
-  paths: Paths,
-): Promise<Pick<AgentFacts, 'status' | 'agentError'>> {
+async function away({ clock, environment }: Context, paths: Paths): Promise<AgentFacts['status']> {
   try {
     const isPod = environment.watchdogFile !== undefined;
-    const value = await readStatusOffline(paths, clock, false, isPod);
-    return { status: { value }, agentError: null };
+    return { value: await readStatusOffline(paths, clock, false, isPod) };
   } catch (error) {
-    if (errorCode(error) === 'data-missing') return { status: { value: null }, agentError: null };
-    return { status: { unknown: describeError(error) }, agentError: null };
+    return errorCode(error) === 'data-missing'
+      ? { value: null }
+      : { unknown: describeError(error) };
   }
 }

@@ -10,6 +10,7 @@ import { join } from 'node:path';
 import type { Clock } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import { hostOf, ipFamily } from '../../base/ip.ts';
+import { isOnlyAddress } from '../../base/only-address.ts';
 import { probeTcp } from '../../base/tcp-probe.ts';
 import { type CommonOptions, type Context, pathsOf } from '../../cli-common/context.ts';
 import { announcementOf } from '../../cluster/spec/routing.ts';
@@ -122,19 +123,19 @@ export async function gather(context: Context, options: CommonOptions): Promise<
         )
       : null,
   ]);
-  const addresses = new Set(placed.map(({ address }) => address));
+  const addresses = placed.map(({ address }) => address);
   const sources = ruleSources();
   const vips = placed.map((vip, i): VipFacts => {
     const silent = { unknown: 'cannot probe: the VIP has no interface' };
-    const otherWays = otherWaysOf(vip, host.links);
+    const link = host.links.find(({ name }) => name === vip.interface);
     return {
       ...vip,
       answering: answering[i] ?? silent,
       sysctls: sysctlsOf(vip),
-      otherWays,
-      isInSubnet: host.links.some((it) => it.name === vip.interface && isNear(vip.address, it)),
+      otherWays: otherWaysOf(vip, host.links),
+      isInSubnet: link !== undefined && isNear(vip.address, link),
       replyLink: otherReplyLink(vip, host.links, sources),
-      isOnlyAddress: isOnlyAddress(vip, addresses, host.links),
+      isOnlyAddress: link?.loopback === false && isOnlyAddress(vip.address, link, addresses),
     };
   });
   const on = vips.flatMap(({ address, interface: link }) =>
@@ -291,15 +292,6 @@ function otherWaysOf({ address, interface: own }: Placed, links: readonly Link[]
       (link) => isNear(address, link) || (family !== null && link.defaultRouteOf.includes(family)),
     )
     .map(({ name }) => name);
-}
-
-function isOnlyAddress(vip: Placed, vips: ReadonlySet<string>, links: readonly Link[]): boolean {
-  const link = links.find(({ name, loopback }) => name === vip.interface && !loopback);
-  const isOwn = (address: string): boolean =>
-    !vips.has(address) &&
-    !address.startsWith('fe80:') &&
-    ipFamily(address) === ipFamily(vip.address);
-  return link !== undefined && !link.addresses.some(({ address }) => isOwn(address));
 }
 
 function peersOf(document: StatusDocument | null): readonly MemberStatus[] {
