@@ -105,23 +105,22 @@ export async function vipUse(
   const link = links.find(({ name }) => name === vip.interface);
   if (link?.up === false) return { by: 'unknown', why: `${vip.interface} is down` };
   try {
-    const packets = createPacketLink(clock, probeCodec);
-    for (let round = 0; round < PROBE_ROUNDS; round++) {
-      const question = { addresses: [vip.address], waitMs: PROBE_WAIT_MS };
-      const [mac] = (await packets.probe(vip.interface, question)).get(vip.address) ?? [];
-      if (mac !== undefined) return { by: 'non-member', mac };
-    }
-    return { by: 'nobody' };
+    const mac = await vipAnswers(vip, clock, PROBE_WAIT_MS);
+    return mac === null ? { by: 'nobody' } : { by: 'non-member', mac };
   } catch (error) {
     return { by: 'unknown', why: describeError(error) };
   }
 }
 
-/** The MAC that replies promptly to a probe for the VIP, or null. */
-export async function vipAnswers(vip: VipPlacement, clock: Clock): Promise<string | null> {
+/** The MAC that replies to a probe for the VIP within `waitMs`, or null. */
+export async function vipAnswers(
+  vip: VipPlacement,
+  clock: Clock,
+  waitMs = QUICK_ANSWER_MS,
+): Promise<string | null> {
   const packets = createPacketLink(clock, probeCodec);
   for (let round = 0; round < PROBE_ROUNDS; round++) {
-    const question = { addresses: [vip.address], waitMs: QUICK_ANSWER_MS };
+    const question = { addresses: [vip.address], waitMs };
     const [mac] = (await packets.probe(vip.interface, question)).get(vip.address) ?? [];
     if (mac !== undefined) return mac;
   }
