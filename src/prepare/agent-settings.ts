@@ -2,8 +2,13 @@
 
 import { OperatingError } from '../base/errors.ts';
 import { isRecord } from '../base/json.ts';
-import { type AgentConfig, apiVersion, parseAgentConfig } from '../config/agent-config.ts';
-import { DEFAULT_GRPC_PORT } from '../config/endpoint.ts';
+import {
+  type AgentConfig,
+  apiVersion,
+  DEFAULT_PREEMPT_DELAY_SECONDS,
+  parseAgentConfig,
+} from '../config/agent-config.ts';
+import { DEFAULT_GRPC_PORT, defaultHttpListen } from '../config/endpoint.ts';
 import { mistakeText, parseYaml } from '../config/yaml.ts';
 
 /**
@@ -67,4 +72,15 @@ function invalid(path: string, problem: string): OperatingError {
     message: `${path} is not valid: ${problem}`,
     hint: 'correct it and run the command again',
   });
+}
+
+/** The settings of a new agent.yaml: the defaults, and what the flags change in them. */
+export function initialSettings(flags: Omit<SettingFlags, 'port'>): AgentSettings {
+  return {
+    http: { listen: flags.httpListen ?? defaultHttpListen },
+    interface: flags.interface,
+    interfaces: {},
+    preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
+    log: { level: 'info', format: 'text' },
+  };
 }

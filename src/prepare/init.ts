@@ -17,14 +17,9 @@ import type { Spec } from '../cluster/spec/spec.ts';
 import { subnetProblem } from '../cluster/spec/vip-address.ts';
 import { bootstrapSnapshot, type Founder } from '../cluster/state/bootstrap.ts';
 import { defaultTokenTtlMs, generateToken, storedToken } from '../cluster/state/tokens.ts';
-import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
+import type { AgentConfig } from '../config/agent-config.ts';
 import { writeAgentConfig } from '../config/agent-file.ts';
-import {
-  DEFAULT_GRPC_PORT,
-  defaultHttpListen,
-  type Endpoint,
-  formatEndpoint,
-} from '../config/endpoint.ts';
+import { DEFAULT_GRPC_PORT, type Endpoint, formatEndpoint } from '../config/endpoint.ts';
 import type { Paths } from '../config/paths.ts';
 import { version } from '../config/version.ts';
 import { filesNaming } from '../linux/host/address-files.ts';
@@ -37,7 +32,7 @@ import { createDataDir } from '../storage/data-dir.ts';
 import { isNear, placeVip } from '../vip/interface-choice.ts';
 import type { Link, VipPlacement } from '../vip/ports.ts';
 import { type UnmanagedVip, unmanagedOf, unmanagedRemedy } from '../vip/unmanaged.ts';
-import type { AgentSettings } from './agent-settings.ts';
+import { type AgentSettings, initialSettings } from './agent-settings.ts';
 import { findConflict } from './conflicts.ts';
 import { requestOffer, type VipOffer } from './dhcp.ts';
 import {
@@ -112,11 +107,7 @@ export async function initCluster(request: InitRequest, deps: Deps): Promise<Ini
     cluster: { id: crypto.randomHex(8), name: request.clusterName },
     role: 'voter',
     ...reach,
-    http: { listen: request.httpListen ?? defaultHttpListen },
-    interface: request.interface,
-    interfaces: {},
-    preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
-    log: { level: 'info', format: 'text' },
+    ...initialSettings(request),
     ...request.settings,
   };
   const token = request.token ?? generateToken(crypto);

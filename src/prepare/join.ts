@@ -9,14 +9,9 @@ import { probeTcp } from '../base/tcp-probe.ts';
 import type { AdmitResult } from '../cluster/operations.ts';
 import { joinerSnapshot } from '../cluster/state/bootstrap.ts';
 import { FORMAT_VERSION } from '../cluster/state/state.ts';
-import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
+import type { AgentConfig } from '../config/agent-config.ts';
 import { writeAgentConfig } from '../config/agent-file.ts';
-import {
-  DEFAULT_GRPC_PORT,
-  defaultHttpListen,
-  type Endpoint,
-  formatEndpoint,
-} from '../config/endpoint.ts';
+import { DEFAULT_GRPC_PORT, type Endpoint, formatEndpoint } from '../config/endpoint.ts';
 import { version } from '../config/version.ts';
 import { filesNaming } from '../linux/host/address-files.ts';
 import { readNodeKey, writePki } from '../pki/files.ts';
@@ -26,7 +21,7 @@ import { createDataDir } from '../storage/data-dir.ts';
 import { placeVip } from '../vip/interface-choice.ts';
 import type { Link } from '../vip/ports.ts';
 import { unmanagedOf, unmanagedRemedy } from '../vip/unmanaged.ts';
-import type { AgentSettings } from './agent-settings.ts';
+import { type AgentSettings, initialSettings } from './agent-settings.ts';
 import { isUnresolved } from './conflicts.ts';
 import { freeListenHost, hostLinks, readyLink } from './host.ts';
 import type { Deps } from './init.ts';
@@ -98,11 +93,7 @@ export async function joinHost(request: JoinHostRequest, deps: Deps): Promise<Ag
     role: request.role,
     listen: formatEndpoint({ host: listenHost, port: advertise.port }),
     advertise: formatEndpoint(advertise),
-    http: { listen: request.httpListen ?? defaultHttpListen },
-    interface: request.interface,
-    interfaces: {},
-    preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
-    log: { level: 'info', format: 'text' },
+    ...initialSettings(request),
     ...request.settings,
   };
   if (request.replacesLog) await rm(paths.raft, { recursive: true, force: true });

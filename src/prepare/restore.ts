@@ -13,9 +13,8 @@ import { isSpeaker, withoutSpeakers } from '../cluster/state/roles.ts';
 import { type ClusterState, FORMAT_VERSION, type Member } from '../cluster/state/state.ts';
 import { admitsVotingMembers, checkToken } from '../cluster/state/tokens.ts';
 import { timingOf } from '../cluster/timing/timing.ts';
-import { type AgentConfig, DEFAULT_PREEMPT_DELAY_SECONDS } from '../config/agent-config.ts';
+import type { AgentConfig } from '../config/agent-config.ts';
 import { readAgentConfigIfThere, writeAgentConfig } from '../config/agent-file.ts';
-import { defaultHttpListen } from '../config/endpoint.ts';
 import type { Paths } from '../config/paths.ts';
 import { lockNamespace } from '../linux/process/netns-lock.ts';
 import type { Ca } from '../pki/ca.ts';
@@ -25,6 +24,7 @@ import { createKey } from '../pki/issue.ts';
 import { forgetRecentVips, noteRollback } from '../storage/aside.ts';
 import { createDataDir } from '../storage/data-dir.ts';
 import { decodeSnapshotFile, type SnapshotFile } from '../storage/snapshot-file.ts';
+import { initialSettings } from './agent-settings.ts';
 import { verifyMembersFenced } from './fencing.ts';
 import { chosenCa, type Deps, type InitRequest, inspectHost, writeKeys } from './init.ts';
 import { beginNode, existingNode, finishNode, setLogAside } from './node-dir.ts';
@@ -217,10 +217,7 @@ async function emptyGround(
     cluster: { id: '', name: state.clusterName },
     role: 'voter',
     ...reach,
-    http: { listen: request.httpListen ?? defaultHttpListen },
-    ...local,
-    preemptDelaySeconds: DEFAULT_PREEMPT_DELAY_SECONDS,
-    log: { level: 'info', format: 'text' },
+    ...initialSettings(request),
   };
   // This host has no Raft log that says how long it may have promised an earlier leader not to
   // vote. So assume the length that the saved cluster's timing calls for.
