@@ -19,7 +19,7 @@ import type { PodSettings } from '../../pod/settings.ts';
 import type { InitRequest } from '../../prepare/init.ts';
 import { type PodFlags, podSettings, withPodFlags } from '../pod-flags.ts';
 import { detectionNote, withDetectedPorts } from '../setup/distribution.ts';
-import { checkNow, finishSetup, startText, withNow } from '../setup/start.ts';
+import { checkNow, finishSetup, membershipOf, startText, withNow } from '../setup/start.ts';
 import { type InitOptions, requestOf, withClusterOptions } from './init.ts';
 
 export interface BootstrapOptions extends InitOptions {
@@ -62,14 +62,7 @@ export const registerBootstrap: Register = (program, context, done) => {
       const { removeCreatePermission } = await import('../../prepare/node-dir.ts');
       await removeCreatePermission(paths);
       const { cluster, node } = config;
-      const result = {
-        clusterId: cluster.id,
-        clusterName: cluster.name,
-        nodeId: node.id,
-        nodeName: node.name,
-        dataDir: paths.dataDir,
-        already,
-      };
+      const result = membershipOf(config, paths, already);
       const next = already || options.run ? '' : startText(options);
       print(context, options, result, `${node.name} is a member of ${cluster.name}.\n${next}`);
       if (options.run !== true) {

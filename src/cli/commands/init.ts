@@ -48,7 +48,16 @@ import {
   withDetectedPorts,
   withPortsOf,
 } from '../setup/distribution.ts';
-import { checkNow, finishSetup, type StartOptions, startText, withNow } from '../setup/start.ts';
+import {
+  alreadyText,
+  checkNow,
+  finishSetup,
+  type Membership,
+  membershipOf,
+  type StartOptions,
+  startText,
+  withNow,
+} from '../setup/start.ts';
 
 export interface InitOptions extends StartOptions, RoutingOptions, NetworkOptions, CaOptions {
   /** Absent for a cluster that serves only Services. */
@@ -65,7 +74,7 @@ export interface InitOptions extends StartOptions, RoutingOptions, NetworkOption
 }
 
 /** What `init -o json` prints; scripts depend on it. */
-interface InitResult {
+interface InitResult extends Omit<Membership, 'nodeId'> {
   /**
    * The join token. Null if `init` is being repeated and its first run generated the token. The
    * cluster stores only a token's hash, so it cannot be shown again.
@@ -73,11 +82,6 @@ interface InitResult {
   readonly token: string | null;
   readonly caHash: string;
   readonly joinCommand: string | null;
-  readonly clusterId: string;
-  readonly clusterName: string;
-  readonly nodeName: string;
-  readonly dataDir: string;
-  readonly already: boolean;
 }
 
 const apiServerPort = '6443';
@@ -121,7 +125,7 @@ export const registerInit: Register = (program, context) => {
       const existing = await existingNode(paths);
       if (existing !== null) {
         const result = await already(existing, [given, request], options);
-        print(context, options, result, alreadyText(result));
+        print(context, options, result, alreadyText(existing.config));
         if (options.now) await finishSetup(context, options);
         return;
       }
@@ -129,16 +133,8 @@ export const registerInit: Register = (program, context) => {
       const founded = await initCluster(request, depsOf(context, options));
       const { config, token, caHash } = founded;
       const joinCommand = joinCommandOf(config.advertise, token, caHash, options);
-      const result: InitResult = {
-        token,
-        caHash,
-        joinCommand,
-        clusterId: config.cluster.id,
-        clusterName: config.cluster.name,
-        nodeName: config.node.name,
-        dataDir: paths.dataDir,
-        already: false,
-      };
+      const { nodeId: _, ...membership } = membershipOf(config, paths, false);
+      const result: InitResult = { token, caHash, joinCommand, ...membership };
       context.terminal.err(detectionNote(given, request));
       print(context, options, result, foundedText(result, options, founded.tokenExpires));
       await finishSetup(context, options, apiEndpointOf(founded.spec, config.advertise));
@@ -251,16 +247,10 @@ async function already(
   }
   const { hash: caHash } = readPki(paths.pki).ca;
   const { token } = request;
-  return {
-    token,
-    caHash,
-    joinCommand: token === null ? null : joinCommandOf(config.advertise, token, caHash, options),
-    clusterId: config.cluster.id,
-    clusterName: config.cluster.name,
-    nodeName: config.node.name,
-    dataDir: paths.dataDir,
-    already: true,
-  };
+  const joinCommand =
+    token === null ? null : joinCommandOf(config.advertise, token, caHash, options);
+  const { nodeId: _, ...membership } = membershipOf(config, paths, true);
+  return { token, caHash, joinCommand, ...membership };
 }
 
 function joinCommandOf(
@@ -283,10 +273,6 @@ function foundedText(result: InitResult, options: StartOptions, tokenExpires: st
     `The token expires at ${shortTime(tokenExpires)}. To create another:\n` +
     '  holdfast token create --print-join-command\n'
   );
-}
-
-function alreadyText({ clusterName, nodeName }: InitResult): string {
-  return `already a member of ${clusterName} as ${nodeName}; nothing was changed\n`;
 }
 
 /** `PORT[:tcp|:https]`; an https port is probed as an API server. */

@@ -23,7 +23,16 @@ import type { Paths } from '../../config/paths.ts';
 import type { JoinHostRequest } from '../../prepare/join.ts';
 import type { ExistingNode } from '../../prepare/node-dir.ts';
 import { distributionOption } from '../setup/distribution.ts';
-import { checkNow, finishSetup, type StartOptions, startText, withNow } from '../setup/start.ts';
+import {
+  alreadyText,
+  checkNow,
+  finishSetup,
+  type Membership,
+  membershipOf,
+  type StartOptions,
+  startText,
+  withNow,
+} from '../setup/start.ts';
 
 interface JoinOptions extends StartOptions, NetworkOptions {
   readonly token?: string;
@@ -32,16 +41,6 @@ interface JoinOptions extends StartOptions, NetworkOptions {
   readonly name?: string;
   readonly role?: string;
   readonly replace?: string;
-}
-
-/** What `join -o json` prints; scripts depend on it. */
-interface JoinResult {
-  readonly clusterId: string;
-  readonly clusterName: string;
-  readonly nodeId: string;
-  readonly nodeName: string;
-  readonly dataDir: string;
-  readonly already: boolean;
 }
 
 export const registerJoin: Register = (program, context) => {
@@ -71,19 +70,13 @@ export const registerJoin: Register = (program, context) => {
       const existing = await existingNode(paths);
       if (existing !== null) {
         const result = await already(existing, request, paths);
-        print(
-          context,
-          options,
-          result,
-          `already a member of ${result.clusterName} as ${result.nodeName}; ` +
-            'nothing was changed\n',
-        );
+        print(context, options, result, alreadyText(existing.config));
         if (options.now) await finishSetup(context, options);
         return;
       }
       const { joinHost } = await import('../../prepare/join.ts');
       const config = await joinHost(requireToken(request), depsOf(context, options));
-      const result = resultOf(config, paths, false);
+      const result = membershipOf(config, paths, false);
       print(context, options, result, enteredText(result, options));
       await finishSetup(context, options);
     });
@@ -128,7 +121,7 @@ async function already(
   { config, origin }: ExistingNode,
   request: DraftRequest,
   paths: Paths,
-): Promise<JoinResult> {
+): Promise<Membership> {
   const { readPki } = await import('../../pki/files.ts');
   const { caHashOf } = await import('../../pki/inspect.ts');
   const { hash, authorities } = readPki(paths.pki).ca;
@@ -153,21 +146,10 @@ async function already(
     const message = `${here}, with different settings: ${difference}`;
     throw new OperatingError({ code: 'already-member', message, hint: begin });
   }
-  return resultOf(config, paths, true);
+  return membershipOf(config, paths, true);
 }
 
-function resultOf(config: ExistingNode['config'], paths: Paths, already: boolean): JoinResult {
-  return {
-    clusterId: config.cluster.id,
-    clusterName: config.cluster.name,
-    nodeId: config.node.id,
-    nodeName: config.node.name,
-    dataDir: paths.dataDir,
-    already,
-  };
-}
-
-function enteredText({ nodeName, clusterName }: JoinResult, options: StartOptions): string {
+function enteredText({ nodeName, clusterName }: Membership, options: StartOptions): string {
   const next = options.now ? '\n' : ` ${startText(options)}`;
   return `${nodeName} is admitted to ${clusterName}.${next}`;
 }

@@ -15,7 +15,8 @@ import { localSpec } from '../../cli-common/spec-change.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { type ApiEndpoint, apiEndpointOf } from '../../cluster/distributions.ts';
 import type { StatusDocument } from '../../cluster/status/document.ts';
-import { firstServerMark } from '../../config/paths.ts';
+import type { AgentConfig } from '../../config/agent-config.ts';
+import { firstServerMark, type Paths } from '../../config/paths.ts';
 import { chosenDistribution, type DistributionFlag, nextStepsText } from './distribution.ts';
 
 export interface StartOptions extends OutputOptions, DistributionFlag {
@@ -181,4 +182,33 @@ function notStarted(why: string): OperatingError {
     message: `this host is prepared, but ${why}`,
     hint: 'see `journalctl -u holdfast`, then repeat the command',
   });
+}
+
+/** What `init`, `join` and `bootstrap` report with `-o json`. */
+export interface Membership {
+  readonly clusterId: string;
+  readonly clusterName: string;
+  readonly nodeId: string;
+  readonly nodeName: string;
+  readonly dataDir: string;
+  readonly already: boolean;
+}
+
+export function membershipOf(
+  { cluster, node }: AgentConfig,
+  paths: Paths,
+  already: boolean,
+): Membership {
+  return {
+    clusterId: cluster.id,
+    clusterName: cluster.name,
+    nodeId: node.id,
+    nodeName: node.name,
+    dataDir: paths.dataDir,
+    already,
+  };
+}
+
+export function alreadyText({ cluster, node }: AgentConfig): string {
+  return `already a member of ${cluster.name} as ${node.name}; nothing was changed\n`;
 }
