@@ -74,14 +74,22 @@ export async function confirm(
   harm: string,
   { yes }: { readonly yes?: boolean },
 ): Promise<void> {
-  const code = 'needs-confirmation';
-  if (!yes && terminal.ask === undefined) {
-    const message = `${harm}; nothing was changed`;
-    throw new OperatingError({ code, message, hint: 'repeat it with --yes to confirm' });
-  }
+  if (!yes && terminal.ask === undefined) throw unconfirmed(harm);
   terminal.err(`warning: ${harm}\n`);
   if (yes || /^y(es)?$/i.test((await terminal.ask?.('Continue? [y/N] '))?.trim() ?? '')) return;
-  throw new OperatingError({ code, message: 'canceled; nothing was changed' });
+  throw new OperatingError({
+    code: 'needs-confirmation',
+    message: 'canceled; nothing was changed',
+  });
+}
+
+/** The error for a change that was not made, because it would do `harm` and lacks `--yes`. */
+export function unconfirmed(
+  harm: string,
+  hint = 'repeat it with --yes to confirm',
+): OperatingError {
+  const message = `${harm}; nothing was changed`;
+  return new OperatingError({ code: 'needs-confirmation', message, hint });
 }
 
 interface Outlet {

@@ -18,7 +18,7 @@ import {
 import { applyEditBy } from '../../cli-common/spec-change.ts';
 import { addPool } from '../../cli-common/spec-edit.ts';
 import { shortTime, table } from '../../cli-common/table.ts';
-import { confirm } from '../../cli-common/terminal.ts';
+import { confirm, unconfirmed } from '../../cli-common/terminal.ts';
 import { UsageError } from '../../cli-common/usage.ts';
 import { durationValue, joined } from '../../cli-common/values.ts';
 import type { DeadNodeReport, KubernetesStatus } from '../../cluster/kubernetes.ts';
@@ -332,11 +332,8 @@ function defaultPool({ pool, interface: link, gateway }: ConnectOptions): PoolSp
 function reportConflicts(context: Context, conflicts: readonly Conflict[], refuses: boolean): void {
   for (const { message, hint } of conflicts) {
     if (refuses) {
-      throw new OperatingError({
-        code: 'needs-confirmation',
-        message: `${message}, and the two would overwrite each other; nothing was changed`,
-        hint: `${hint}; --yes connects anyway`,
-      });
+      const harm = `${message}, and the two would overwrite each other`;
+      throw unconfirmed(harm, `${hint}; --yes connects anyway`);
     }
     context.terminal.err(`warning: ${message}; ${hint}\n`);
   }
@@ -407,13 +404,11 @@ async function refuseToLoseVips(active: ActiveConnection, kubeconfig: string): P
   const { missingServices } = await import('../kubernetes/connection.ts');
   const names = await missingServices(active, kubeconfig);
   if (names === null) return;
-  throw new OperatingError({
-    code: 'needs-confirmation',
-    message:
-      'this looks like another Kubernetes cluster: it has none of the Services that have VIPs ' +
-      `(${names}), and they would lose them; nothing was changed`,
-    hint: "check the kubeconfig's current context, or repeat it with --yes to confirm",
-  });
+  throw unconfirmed(
+    'this looks like another Kubernetes cluster: it has none of the Services that have VIPs ' +
+      `(${names}), and they would lose them`,
+    "check the kubeconfig's current context, or repeat it with --yes to confirm",
+  );
 }
 
 function holdsDrains(status: KubernetesStatus): boolean {

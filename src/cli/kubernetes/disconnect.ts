@@ -4,7 +4,7 @@
  * VIP is released.
  */
 
-import { describeError, OperatingError } from '../../base/errors.ts';
+import { describeError } from '../../base/errors.ts';
 import {
   type Context,
   type ExitCode,
@@ -12,7 +12,7 @@ import {
   print,
   withAgent,
 } from '../../cli-common/context.ts';
-import { confirm } from '../../cli-common/terminal.ts';
+import { confirm, unconfirmed } from '../../cli-common/terminal.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { accountPath } from '../../services/controller/account.ts';
 import {
@@ -43,10 +43,7 @@ export async function disconnect(context: Context, options: DisconnectOptions): 
     const status = await agent.kubernetesStatus();
     const addresses = status.connected ? status.addresses : 0;
     if (addresses > 0 && !options.yes) {
-      throw unconfirmed(
-        `all Service VIPs (${addresses}) would become unreachable`,
-        'repeat it with --yes to confirm',
-      );
+      throw unconfirmed(`all Service VIPs (${addresses}) would become unreachable`);
     }
     const kubeconfig = await usableKubeconfig(context, agent, options);
     if (status.connected && status.holdsDrains && kubeconfig === null && !options.yes) {
@@ -145,9 +142,4 @@ async function checkedByOwner(
   const doubt = `${kubeconfig} may name a cluster whose ServiceAccount another Holdfast uses`;
   if (isOwn === null) await confirm(terminal, doubt, options);
   return kubeconfig;
-}
-
-function unconfirmed(what: string, hint: string): OperatingError {
-  const message = `${what}; nothing was changed`;
-  return new OperatingError({ code: 'needs-confirmation', message, hint });
 }

@@ -9,6 +9,7 @@ import type { V1DaemonSet } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
 import { count } from '../../base/words.ts';
 import { type Context, type ExitCode, print, withAgent } from '../../cli-common/context.ts';
+import { unconfirmed } from '../../cli-common/terminal.ts';
 import { durationValue } from '../../cli-common/values.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { isInvitation } from '../../cluster/state/invitation.ts';
@@ -47,7 +48,9 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
     if (daemonSet === null) return null;
     await withAgent(context, options, async (agent) => {
       await refuseOtherSpeakers(agent, api, kubeconfig, daemonSet);
-      if (!options.yes) throw unconfirmed(daemonSet);
+      const speakers = count(daemonSet.status?.desiredNumberScheduled ?? 0, 'speaker');
+      if (!options.yes)
+        throw unconfirmed(`${speakers} would release their VIPs and lose their keys`);
       // The Secret that names the speakers' Holdfast cluster is deleted below. The cluster's ID is
       // therefore noted on the DaemonSet, where a repeated command can still find it.
       await api.call('PATCH', daemonSetPath(namespace), ownedBy(await clusterIdOf(agent)));
@@ -119,15 +122,6 @@ async function removeMembers(agent: Operations, nodes: readonly unknown[]): Prom
   );
   for (const name of names) await agent.removeMember({ name, force: false });
   return names;
-}
-
-function unconfirmed({ status }: V1DaemonSet): OperatingError {
-  const speakers = count(status?.desiredNumberScheduled ?? 0, 'speaker');
-  return new OperatingError({
-    code: 'needs-confirmation',
-    message: `${speakers} would release their VIPs and lose their keys; nothing was changed`,
-    hint: 'repeat it with --yes to confirm',
-  });
 }
 
 function notWiped(

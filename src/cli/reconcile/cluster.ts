@@ -8,7 +8,6 @@
 import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import type { Millis } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
 import { sameData } from '../../base/same-data.ts';
 import { type Context, type ExitCode, print, withBusyAgent } from '../../cli-common/context.ts';
 import {
@@ -18,6 +17,7 @@ import {
   warnOfFrontends,
   withWarnings,
 } from '../../cli-common/spec-change.ts';
+import { unconfirmed } from '../../cli-common/terminal.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { specBody } from '../../cluster/spec/document.ts';
 import { unlikeFrontends } from '../../cluster/spec/frontend-options.ts';
@@ -109,11 +109,7 @@ export async function reconcileCluster(
     const awaitsKubernetes = await lacksKubernetes(context, agent, kubeconfig);
     print(context, options, { ...result, record, awaitsKubernetes }, changesText(result, dryRun));
     if (harms.length === 0) return 0;
-    throw new OperatingError({
-      code: 'needs-confirmation',
-      message: `${harms.join('; ')}; nothing was changed`,
-      hint: 'repeat it with --yes to confirm',
-    });
+    throw unconfirmed(harms.join('; '));
   });
 }
 
