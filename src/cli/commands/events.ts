@@ -59,7 +59,7 @@ export async function eventsText(
 async function printTimeline(context: Context, options: EventsOptions): Promise<ExitCode> {
   const { clock, terminal } = context;
   const sinceWallMs = sinceValue(options.since ?? '24h', clock.wallNow());
-  const reader = new Reader(clock);
+  const reader = new Reader(clock, (sentence) => terminal.err(`warning: ${sentence}\n`));
   const timeline = new Timeline();
   const hear = async (): Promise<boolean> => {
     const memberLogs = await gather(context, options, reader, sinceWallMs);
@@ -87,7 +87,6 @@ async function gather(
   reader: Reader,
   sinceWallMs: number,
 ) {
-  const warn = (sentence: string): void => context.terminal.err(`warning: ${sentence}\n`);
   try {
     return await withAgent(context, options, async (agent) => {
       const { members, self } = await agent.status({ linearizable: false });
@@ -95,18 +94,14 @@ async function gather(
       const names = queried.length === 0 ? [self.name] : queried.map(({ name }) => name);
       const read: ReadEvents = ({ member, ...part }) =>
         agent.readEvents({ ...part, member: member === self.name ? null : member });
-      return reader.read(read, names, sinceWallMs, warn);
+      return reader.read(read, names, sinceWallMs);
     });
   } catch (error) {
     if (errorCode(error) !== 'agent-down') throw error;
     const { openOwnRecord } = await import('../events/own-record.ts');
     const { name, read } = await openOwnRecord(pathsOf(options), context.clock);
-    reader.warnOnce(
-      'agent',
-      "the agent is not running, so only this host's events are shown",
-      warn,
-    );
-    return reader.read(read, [name], sinceWallMs, warn);
+    reader.warnOnce('agent', "the agent is not running, so only this host's events are shown");
+    return reader.read(read, [name], sinceWallMs);
   }
 }
 

@@ -16,6 +16,7 @@ const MAX_PAGES = 64;
 /** Tracks the read position in each member's event log. */
 export class Reader {
   readonly #clock: Clock;
+  readonly #warn: (sentence: string) => void;
   readonly #positions = new Map<string, number>();
   /**
    * How far each member's clock is ahead of this host's. The estimate comes from the member's
@@ -25,20 +26,17 @@ export class Reader {
   /** The last warning printed for each member. */
   readonly #reported = new Map<string, string>();
 
-  constructor(clock: Clock) {
+  /** @param warn called once for a member that cannot be read */
+  constructor(clock: Clock, warn: (sentence: string) => void) {
     this.#clock = clock;
+    this.#warn = warn;
   }
 
-  /**
-   * The new events of `members`; on a member's first read, all since `sinceWallMs`.
-   *
-   * @param warn called once for a member that cannot be read
-   */
+  /** The new events of `members`; on a member's first read, all since `sinceWallMs`. */
   async read(
     read: ReadEvents,
     members: readonly string[],
     sinceWallMs: number,
-    warn: (sentence: string) => void,
   ): Promise<readonly MemberLog[]> {
     const all = await Promise.all(
       members.map(async (member): Promise<MemberLog | null> => {
@@ -47,11 +45,7 @@ export class Reader {
           this.#reported.delete(member);
           return { member, aheadMs: this.#ahead.get(member)?.ms ?? 0, records };
         } catch (error) {
-          this.warnOnce(
-            member,
-            `cannot fetch events from ${member}: ${describeError(error)}`,
-            warn,
-          );
+          this.warnOnce(member, `cannot fetch events from ${member}: ${describeError(error)}`);
           return null;
         }
       }),
@@ -60,8 +54,8 @@ export class Reader {
   }
 
   /** Suppresses a repeat of the last warning about `subject`. */
-  warnOnce(subject: string, sentence: string, warn: (sentence: string) => void): void {
-    if (this.#reported.get(subject) !== sentence) warn(sentence);
+  warnOnce(subject: string, sentence: string): void {
+    if (this.#reported.get(subject) !== sentence) this.#warn(sentence);
     this.#reported.set(subject, sentence);
   }
 
