@@ -42,41 +42,38 @@ export function withBootstrapOptions(command: Command): Command {
   );
 }
 
-export const registerBootstrap: Register = (program, context, done) => {
+export const registerBootstrap: Register = (program, context) => {
   const command = program.command('bootstrap').description('create or join a cluster unattended');
   withBootstrapOptions(withNow(withOutput(command)))
     .option('--secret-file <file>', 'secret that all hosts share; - for standard input')
     .option('--agent-config <file>', 'hooks and other settings for the new agent.yaml')
     .option('--timeout <duration>', 'stop waiting after this time (default: never)')
     .option('--run', 'then run the agent in this process, for containers');
-  withPodFlags(command).action(
-    done(async (options: BootstrapOptions & PodFlags) => {
-      const paths = pathsOf(options);
-      if (options.now && options.run)
-        throw new UsageError('--now cannot be combined with --run: each starts the agent');
-      await checkNow(options);
-      const pod =
-        options.kubernetes && podSettings(options.kubernetes, options, context.environment);
-      const preparing = pod ? preparePod(context, options, pod) : prepare(context, options);
-      const { config, already } = await Promise.race([preparing, interrupted()]);
-      const { removeCreatePermission } = await import('../../prepare/node-dir.ts');
-      await removeCreatePermission(paths);
-      const { cluster, node } = config;
-      const result = membershipOf(config, paths, already);
-      const next = already || options.run ? '' : startText(options);
-      print(context, options, result, `${node.name} is a member of ${cluster.name}.\n${next}`);
-      if (options.run !== true) {
-        await finishSetup(context, options);
-        return 0;
-      }
-      const { execCommand } = await import('../../linux/process/exec.ts');
-      return execCommand([
-        'agent',
-        ...(paths.given === null ? [] : ['--data-dir', paths.dataDir]),
-        ...(pod ? ['--pod', JSON.stringify(pod)] : []),
-      ]);
-    }),
-  );
+  withPodFlags(command).action(async (options: BootstrapOptions & PodFlags) => {
+    const paths = pathsOf(options);
+    if (options.now && options.run)
+      throw new UsageError('--now cannot be combined with --run: each starts the agent');
+    await checkNow(options);
+    const pod = options.kubernetes && podSettings(options.kubernetes, options, context.environment);
+    const preparing = pod ? preparePod(context, options, pod) : prepare(context, options);
+    const { config, already } = await Promise.race([preparing, interrupted()]);
+    const { removeCreatePermission } = await import('../../prepare/node-dir.ts');
+    await removeCreatePermission(paths);
+    const { cluster, node } = config;
+    const result = membershipOf(config, paths, already);
+    const next = already || options.run ? '' : startText(options);
+    print(context, options, result, `${node.name} is a member of ${cluster.name}.\n${next}`);
+    if (options.run !== true) {
+      await finishSetup(context, options);
+      return;
+    }
+    const { execCommand } = await import('../../linux/process/exec.ts');
+    return execCommand([
+      'agent',
+      ...(paths.given === null ? [] : ['--data-dir', paths.dataDir]),
+      ...(pod ? ['--pod', JSON.stringify(pod)] : []),
+    ]);
+  });
 };
 
 /** Validates the flags of {@link withBootstrapOptions}, without reading files or the network. */

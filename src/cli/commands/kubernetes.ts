@@ -120,10 +120,8 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option(...kubeconfigFlag)
     .option('--yes', 'confirm the removal')
     .option('--timeout <duration>', 'how long to wait for the workers', '5m')
-    .action(
-      done(async (options: SpeakerPlace) =>
-        (await import('../kubernetes/remove-speakers.ts')).removeSpeakers(context, options),
-      ),
+    .action(async (options: SpeakerPlace) =>
+      (await import('../kubernetes/remove-speakers.ts')).removeSpeakers(context, options),
     );
 
   withOutput(
@@ -149,10 +147,8 @@ export const registerKubernetes: Register = (program, context, done) => {
     )
     .option('--keep-account', 'leave the ServiceAccount and its RBAC objects')
     .option('--yes', 'confirm the release of Service VIPs')
-    .action(
-      done(async (options: DisconnectOptions) =>
-        (await import('../kubernetes/disconnect.ts')).disconnect(context, options),
-      ),
+    .action(async (options: DisconnectOptions) =>
+      (await import('../kubernetes/disconnect.ts')).disconnect(context, options),
     );
 };
 

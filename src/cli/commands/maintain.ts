@@ -9,7 +9,6 @@ import { type Millis, sleep } from '../../base/clock.ts';
 import { OperatingError } from '../../base/errors.ts';
 import {
   type Context,
-  type ExitCode,
   type OutputOptions,
   type Register,
   withAgent,
@@ -38,7 +37,7 @@ const POLL_EVERY_MS: Millis = 500;
 /** An API server may take minutes to start on a slow host. */
 const READY_WITHIN_MS: Millis = 600_000;
 
-export const registerMaintain: Register = (program, context, done) => {
+export const registerMaintain: Register = (program, context) => {
   withDataDir(
     program
       .command('maintain')
@@ -49,14 +48,12 @@ export const registerMaintain: Register = (program, context, done) => {
     .option('--wait <duration>', 'time to wait for its API server connections to close', '30s')
     .option('--timeout <duration>', 'time to wait while another member is unavailable', '1m')
     .option('--end', 'end an open or interrupted maintenance')
-    .action(
-      done((name: string, command: readonly string[], options: MaintainOptions) => {
-        const waitMs = durationValue('--wait', options.wait);
-        if (options.end !== true) return maintain(context, options, { name, command, waitMs });
-        if (command.length > 0) throw new UsageError('--end runs no command');
-        return putBack(context, options, name);
-      }),
-    );
+    .action((name: string, command: readonly string[], options: MaintainOptions) => {
+      const waitMs = durationValue('--wait', options.wait);
+      if (options.end !== true) return maintain(context, options, { name, command, waitMs });
+      if (command.length > 0) throw new UsageError('--end runs no command');
+      return putBack(context, options, name);
+    });
 };
 
 interface Work {
@@ -69,7 +66,7 @@ async function maintain(
   context: Context,
   options: MaintainOptions,
   { name, command, waitMs }: Work,
-): Promise<ExitCode> {
+): Promise<void> {
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
   await takeTurn(context, options, name);
   await warnOnWitness(context, options);
@@ -82,7 +79,7 @@ async function maintain(
   const [program, ...args] = command;
   if (program === undefined) {
     printLine(`${name} is out of service; when you are done, run \`${end}\``);
-    return 0;
+    return;
   }
   const { self } = await statusOf(context, options);
   printLine(`running ${program} ${self.name === name ? '' : `here, on ${self.name} `}…`);
@@ -224,11 +221,7 @@ async function whileConnected(
  * Puts the host back into service. Its API server is undrained before the member itself, because
  * the VIP must not return to a host that cannot serve yet.
  */
-async function putBack(
-  context: Context,
-  options: MaintainOptions,
-  name: string,
-): Promise<ExitCode> {
+async function putBack(context: Context, options: MaintainOptions, name: string): Promise<void> {
   const printLine = (text: string): void => context.terminal.err(`${text}\n`);
   await warnOnWitness(context, options);
   printLine(`waiting for the API server of ${name} …`);
@@ -250,7 +243,6 @@ async function putBack(
   }
   await drainMember(context, options, name, false);
   context.terminal.out(`${name} is back in service\n`);
-  return 0;
 }
 
 /** The longest that the health checks of the members' backends take to notice a failure. */

@@ -7,7 +7,6 @@ import { OperatingError } from '../../base/errors.ts';
 import {
   type Context,
   depsOf,
-  type ExitCode,
   type OutputOptions,
   pathsOf,
   print,
@@ -32,7 +31,7 @@ type RunOptions = PlanOptions & {
 type RollbackOptions = OutputOptions & { readonly start?: string };
 type FinishOptions = OutputOptions & { readonly disable?: string };
 
-export const registerMigrate: Register = (program, context, done) => {
+export const registerMigrate: Register = (program, context) => {
   const migrate = program
     .command('migrate')
     .description('migrate from keepalived and HAProxy, or from kube-vip or MetalLB');
@@ -47,9 +46,7 @@ export const registerMigrate: Register = (program, context, done) => {
       single('--cilium'),
     )
     .option('--resources', 'print pools and BGP peers as Kubernetes resources')
-    .action(
-      done((options: PlanOptions) => (options.resources ? planResources : plan)(context, options)),
-    );
+    .action((options: PlanOptions) => (options.resources ? planResources : plan)(context, options));
 
   withOldTools(withOutput(migrate.command('run').description('take over the VIP on this host')))
     .option('--stop <command>', 'command that stops the old tool (default: detected)')
@@ -61,17 +58,17 @@ export const registerMigrate: Register = (program, context, done) => {
       'administrator kubeconfig, for kube-vip and MetalLB',
       '/etc/kubernetes/admin.conf',
     )
-    .action(done((options: RunOptions) => run(context, options)));
+    .action((options: RunOptions) => run(context, options));
 
   withOutput(migrate.command('rollback').description('return the VIP to the old tool'))
     .option('--start <command>', 'command that starts the old tool (default: detected)')
-    .action(done((options: RollbackOptions) => rollback(context, options)));
+    .action((options: RollbackOptions) => rollback(context, options));
 
   withOutput(
     migrate.command('finish').description('disable the old tool and archive its configuration'),
   )
     .option('--disable <command>', 'command that disables the old tool (default: systemctl)')
-    .action(done((options: FinishOptions) => finish(context, options)));
+    .action((options: FinishOptions) => finish(context, options));
 };
 
 function withOldTools(command: Command): Command {
@@ -88,7 +85,7 @@ function withOldTools(command: Command): Command {
     .option('--set <name=value>', 'a variable that haproxy.cfg uses; repeatable', listed, []);
 }
 
-async function plan(context: Context, options: PlanOptions): Promise<ExitCode> {
+async function plan(context: Context, options: PlanOptions): Promise<void> {
   const { readOldTools } = await import('../../migration/cli/old-tools.ts');
   const { validPlan } = await import('../../migration/cli/review.ts');
   const { specBody } = await import('../../cluster/spec/document.ts');
@@ -104,10 +101,9 @@ async function plan(context: Context, options: PlanOptions): Promise<ExitCode> {
   const text = `${formatYaml(document)}\n${notes}`;
   print(context, options, { document, remarks, left, steps: stepsOf(found) }, text);
   reportFindings(context, found, remarksText);
-  return 0;
 }
 
-async function planResources(context: Context, options: PlanOptions): Promise<ExitCode> {
+async function planResources(context: Context, options: PlanOptions): Promise<void> {
   const { readOldTools } = await import('../../migration/cli/old-tools.ts');
   const { validPlan } = await import('../../migration/cli/review.ts');
   const { resourcePlanOf } = await import('../../migration/cli/kubernetes/resources.ts');
@@ -124,7 +120,6 @@ async function planResources(context: Context, options: PlanOptions): Promise<Ex
   const documents = found.resources.map(formatKubernetesYaml).join('---\n');
   print(context, options, found, `${documents}\n${commented(remarksText(found) + omitted)}`);
   reportFindings(context, found, remarksText);
-  return 0;
 }
 
 /**
@@ -139,7 +134,7 @@ function reportFindings<T extends Pick<Plan, 'remarks'>>(
   if (!terminal.isScreen && found.remarks.length > 0) terminal.err(format(found));
 }
 
-async function run(context: Context, options: RunOptions): Promise<ExitCode> {
+async function run(context: Context, options: RunOptions): Promise<void> {
   const { readOldTools } = await import('../../migration/cli/old-tools.ts');
   const { requireAccepted, validPlan } = await import('../../migration/cli/review.ts');
   const { remarksText, servicesText } = await import('../../migration/cli/plan-text.ts');
@@ -167,10 +162,9 @@ async function run(context: Context, options: RunOptions): Promise<ExitCode> {
     ? `the old tool has stopped on this host; Holdfast has ${vips}\n`
     : `Holdfast holds ${vips}; now run the same on each other host\n`;
   print(context, options, taken, (vips && text) + servicesText(taken.services));
-  return 0;
 }
 
-async function rollback(context: Context, options: RollbackOptions): Promise<ExitCode> {
+async function rollback(context: Context, options: RollbackOptions): Promise<void> {
   const record = await recordOf(options);
   const { giveBack } = await import('../../migration/cli/rollback.ts');
   const { startCommand } = await import('../../migration/cli/services.ts');
@@ -180,10 +174,9 @@ async function rollback(context: Context, options: RollbackOptions): Promise<Exi
     ? `the old tool has ${back.vips.join(', ')} again; now run the same on each other host\n`
     : 'the old tool runs on this host again\n';
   print(context, options, back, text);
-  return 0;
 }
 
-async function finish(context: Context, options: FinishOptions): Promise<ExitCode> {
+async function finish(context: Context, options: FinishOptions): Promise<void> {
   const stored = await recordOf(options);
   const { leftText } = await import('../../migration/cli/plan-text.ts');
   const { finish: conclude, withBalancersInUse } = await import('../../migration/cli/finish.ts');
@@ -197,7 +190,6 @@ async function finish(context: Context, options: FinishOptions): Promise<ExitCod
   const lines = finished.kept.map(({ from, to }) => `${from} is kept as ${to}\n`);
   lines.push(leftText(finished.left));
   print(context, options, finished, `${lines.join('')}the migration of this host is complete\n`);
-  return 0;
 }
 
 async function recordOf(options: OutputOptions): Promise<MigrationRecord> {

@@ -19,7 +19,7 @@ function withInput(command: Command, keys: string): Command {
     .option('--dry-run', 'show what would change, and change nothing');
 }
 
-export const registerReconcile: Register = (program, context, done) => {
+export const registerReconcile: Register = (program, context) => {
   const reconcile = program
     .command('reconcile')
     .description('match the variables of a tool such as Ansible');
@@ -29,10 +29,8 @@ export const registerReconcile: Register = (program, context, done) => {
     '`initArgs`, `spec` and the `records` of earlier runs',
   )
     .option('--yes', 'also make changes that interrupt clients')
-    .action(
-      done(async (options: ClusterOptions) =>
-        (await import('../reconcile/cluster.ts')).reconcileCluster(context, options),
-      ),
+    .action(async (options: ClusterOptions) =>
+      (await import('../reconcile/cluster.ts')).reconcileCluster(context, options),
     );
 
   withRestartFlags(
@@ -42,9 +40,7 @@ export const registerReconcile: Register = (program, context, done) => {
         .description('change agent.yaml, and restart the agent if it is outdated'),
       '`initArgs`, `joinArgs` and `agent`',
     ),
-  ).action(
-    done(async (options: HostOptions) =>
-      (await import('../reconcile/host.ts')).reconcileHost(context, options),
-    ),
+  ).action(async (options: HostOptions) =>
+    (await import('../reconcile/host.ts')).reconcileHost(context, options),
   );
 };

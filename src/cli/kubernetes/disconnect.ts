@@ -5,13 +5,7 @@
  */
 
 import { describeError } from '../../base/errors.ts';
-import {
-  type Context,
-  type ExitCode,
-  type OutputOptions,
-  print,
-  withAgent,
-} from '../../cli-common/context.ts';
+import { type Context, type OutputOptions, print, withAgent } from '../../cli-common/context.ts';
 import { confirm, unconfirmed } from '../../cli-common/terminal.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import { accountPath } from '../../services/controller/account.ts';
@@ -38,7 +32,7 @@ export interface DisconnectOptions extends OutputOptions {
   readonly yes?: boolean;
 }
 
-export async function disconnect(context: Context, options: DisconnectOptions): Promise<ExitCode> {
+export async function disconnect(context: Context, options: DisconnectOptions): Promise<void> {
   const { released, kubeconfig } = await withAgent(context, options, async (agent) => {
     const status = await agent.kubernetesStatus();
     const addresses = status.connected ? status.addresses : 0;
@@ -65,7 +59,6 @@ export async function disconnect(context: Context, options: DisconnectOptions): 
   const account = accountDeleted ? 'was deleted' : 'remains; repeat with --kubeconfig to delete it';
   const result = { connected: false, released, accountDeleted };
   print(context, options, result, `the ServiceAccount ${account}\n`);
-  return 0;
 }
 
 /**

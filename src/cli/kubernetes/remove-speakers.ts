@@ -8,7 +8,7 @@
 import type { V1DaemonSet } from '@kubernetes/client-node';
 import { OperatingError } from '../../base/errors.ts';
 import { count } from '../../base/words.ts';
-import { type Context, type ExitCode, print, withAgent } from '../../cli-common/context.ts';
+import { type Context, print, withAgent } from '../../cli-common/context.ts';
 import { unconfirmed } from '../../cli-common/terminal.ts';
 import { durationValue } from '../../cli-common/values.ts';
 import type { Operations } from '../../cluster/operations.ts';
@@ -38,7 +38,7 @@ import {
 } from './speaker-objects.ts';
 import { joinSecretKey, joinSecretOf } from './speaker-values.ts';
 
-export async function removeSpeakers(context: Context, options: SpeakerPlace): Promise<ExitCode> {
+export async function removeSpeakers(context: Context, options: SpeakerPlace): Promise<void> {
   const timeoutMs = durationValue('--timeout', options.timeout);
   const namespace = await speakerNamespace(context, options);
   const kubeconfig = options.kubeconfig ?? findKubeconfig(context);
@@ -88,7 +88,6 @@ export async function removeSpeakers(context: Context, options: SpeakerPlace): P
       : `removed ${count(removed.length, 'speaker')}, with their keys and data.\n` +
         `If you keep nothing else there: kubectl delete namespace ${namespace}\n`;
   print(context, options, { namespace, removed: removed ?? [] }, text);
-  return 0;
 }
 
 /**

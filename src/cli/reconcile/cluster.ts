@@ -9,7 +9,7 @@ import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import type { Millis } from '../../base/clock.ts';
 import { sameData } from '../../base/same-data.ts';
-import { type Context, type ExitCode, print, withBusyAgent } from '../../cli-common/context.ts';
+import { type Context, print, withBusyAgent } from '../../cli-common/context.ts';
 import {
   applyEditBy,
   changesText,
@@ -68,10 +68,7 @@ const variablesSchema = z.strictObject({
     .default([]),
 });
 
-export async function reconcileCluster(
-  context: Context,
-  options: ClusterOptions,
-): Promise<ExitCode> {
+export async function reconcileCluster(context: Context, options: ClusterOptions): Promise<void> {
   const variables = await readVariables(context, options.file, variablesSchema);
   const { initArgs, spec, firstVips, kubeconfig, records } = variables;
   const [last = noRecord] = records.toSorted((a, b) => b.generation - a.generation);
@@ -89,7 +86,7 @@ export async function reconcileCluster(
       throw explainMerged(context.terminal, error, present, body);
     }
   };
-  return withBusyAgent(context, options, async (agent): Promise<ExitCode> => {
+  return withBusyAgent(context, options, async (agent): Promise<void> => {
     const read = async () => parseSpecDocument(await agent.getSpec({ local: false })).spec;
     const hasLeader = () => read().then(() => ({ ok: true, reason: '' }));
     await waitForYes(context, LEADER_WITHIN_MS, hasLeader);
@@ -108,7 +105,7 @@ export async function reconcileCluster(
     await warnOfResult(context, init, live, edit(live));
     const awaitsKubernetes = await lacksKubernetes(context, agent, kubeconfig);
     print(context, options, { ...result, record, awaitsKubernetes }, changesText(result, dryRun));
-    if (harms.length === 0) return 0;
+    if (harms.length === 0) return;
     throw unconfirmed(harms.join('; '));
   });
 }

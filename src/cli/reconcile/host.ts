@@ -8,13 +8,7 @@
 import * as z from 'zod';
 import { writeAtomicallySync } from '../../base/atomic-file.ts';
 import { describeError, errorCode, OperatingError } from '../../base/errors.ts';
-import {
-  type Context,
-  type ExitCode,
-  pathsOf,
-  print,
-  withBusyAgent,
-} from '../../cli-common/context.ts';
+import { type Context, pathsOf, print, withBusyAgent } from '../../cli-common/context.ts';
 import { readInput } from '../../cli-common/input.ts';
 import { confirm } from '../../cli-common/terminal.ts';
 import { endpointValue } from '../../cli-common/values.ts';
@@ -45,7 +39,7 @@ const variablesSchema = z.strictObject({
   agent: fieldsSchema.default({}),
 });
 
-export async function reconcileHost(context: Context, options: HostOptions): Promise<ExitCode> {
+export async function reconcileHost(context: Context, options: HostOptions): Promise<void> {
   const variables = await readVariables(context, options.file, variablesSchema);
   const paths = pathsOf(options);
   const node = await existingNode(paths);
@@ -79,7 +73,6 @@ export async function reconcileHost(context: Context, options: HostOptions): Pro
   const lines = changes.length === 0 ? ['nothing to change'] : changes;
   const result = { changed: changes.length > 0, changes, restarts };
   print(context, options, result, `${lines.join('\n')}\n`);
-  return 0;
 }
 
 /**
