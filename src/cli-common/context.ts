@@ -29,16 +29,11 @@ export type ExitCode = 0 | 1;
 
 /**
  * The function that each command's file exports. It adds the command to `program`. An action exits
- * with 0 unless it throws, or is wrapped in `done`.
+ * with 0 unless it throws, or calls `setExitCode`.
  */
-export type Register = (program: Command, context: Context, done: Done) => void;
+export type Register = (program: Command, context: Context, setExitCode: SetExitCode) => void;
 
-/**
- * Wraps a command's action, so that the exit status that the action returns becomes the program's.
- */
-export type Done = <Args extends readonly unknown[]>(
-  action: (...args: Args) => Promise<ExitCode>,
-) => (...args: Args) => Promise<void>;
+export type SetExitCode = (code: ExitCode) => void;
 
 export interface CommonOptions {
   readonly dataDir?: string;

@@ -5,7 +5,7 @@
 import { Command, CommanderError } from 'commander';
 import { InvariantViolation } from '../base/assert.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
-import type { Context, Done, ExitCode } from '../cli-common/context.ts';
+import type { Context, ExitCode, SetExitCode } from '../cli-common/context.ts';
 import { UsageError } from '../cli-common/usage.ts';
 import { catalog } from './catalog.ts';
 import { addHelp, others } from './help.ts';
@@ -46,13 +46,11 @@ function spelledOut([first, ...rest]: readonly string[]): readonly string[] {
 async function runCommand(args: readonly string[], context: Context): Promise<number> {
   const { terminal } = context;
   let exitCode: ExitCode = DONE;
-  const record: Done =
-    (action) =>
-    async (...given) => {
-      exitCode = await action(...given);
-    };
+  const setExitCode: SetExitCode = (code) => {
+    exitCode = code;
+  };
   try {
-    const program = await assemble(args, context, record);
+    const program = await assemble(args, context, setExitCode);
     await program.parseAsync([...args], { from: 'user' });
     return exitCode;
   } catch (error) {
@@ -71,11 +69,15 @@ async function runCommand(args: readonly string[], context: Context): Promise<nu
 
 /** The program with all commands, for the documentation generators. */
 export function commandLine(context: Context): Promise<Command> {
-  return assemble([], context, () => async () => undefined);
+  return assemble([], context, () => undefined);
 }
 
 /** Builds the program with only the command that `args` name, or with all if they are needed. */
-async function assemble(args: readonly string[], context: Context, record: Done): Promise<Command> {
+async function assemble(
+  args: readonly string[],
+  context: Context,
+  setExitCode: SetExitCode,
+): Promise<Command> {
   const program = new Command('holdfast');
   program
     .description('A virtual IP (VIP) and load balancer for bare-metal Kubernetes.')
@@ -95,7 +97,7 @@ async function assemble(args: readonly string[], context: Context, record: Done)
   const needsAll = args[0] === undefined || args[0] === 'completion';
   const called = needsAll ? undefined : catalog[args[0] ?? ''];
   const loaders = called === undefined ? Object.values(catalog) : [called];
-  for (const load of loaders) (await load())(program, context, record);
+  for (const load of loaders) (await load())(program, context, setExitCode);
   addHelp(program);
   return program;
 }

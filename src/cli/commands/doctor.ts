@@ -5,9 +5,9 @@
 
 import { type OutputOptions, print, type Register, withOutput } from '../../cli-common/context.ts';
 
-export const registerDoctor: Register = (program, context, done) => {
+export const registerDoctor: Register = (program, context, setExitCode) => {
   withOutput(program.command('doctor').description('check this host and suggest fixes')).action(
-    done(async (options: OutputOptions) => {
+    async (options: OutputOptions) => {
       const { gather } = await import('../doctor/gather.ts');
       const { documentOf, doctorText } = await import('../doctor/check.ts');
       const { hostChecks } = await import('../doctor/host-checks.ts');
@@ -15,7 +15,7 @@ export const registerDoctor: Register = (program, context, done) => {
       const facts = await gather(context, options);
       const document = documentOf([...nodeChecks(facts), ...hostChecks(facts)]);
       print(context, options, document, doctorText(document));
-      return document.verdict === 'fail' ? 1 : 0;
-    }),
+      setExitCode(document.verdict === 'fail' ? 1 : 0);
+    },
   );
 };

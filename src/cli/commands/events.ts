@@ -33,13 +33,13 @@ const POLL_EVERY_MS: Millis = 1_000;
  */
 const SETTLED_MS: Millis = 3_000;
 
-export const registerEvents: Register = (program, context, done) => {
+export const registerEvents: Register = (program, context, setExitCode) => {
   withOutput(
     program.command('events').description('show the event history of VIPs, members and backends'),
   )
     .option('--since <time>', 'how long ago (90m, 7d), or a time in UTC', '24h')
     .option('-f, --follow', 'stream new events')
-    .action(done((options: EventsOptions) => printTimeline(context, options)));
+    .action(async (options: EventsOptions) => setExitCode(await printTimeline(context, options)));
 };
 
 /** The output of `holdfast events --since SINCE`, with its warnings. */

@@ -62,7 +62,7 @@ const diffFlag = ['--diff', 'show what would change, and change nothing'] as con
 const CONTROLLER_STARTS_MS = 20_000;
 const namespaceDefault = '(default: as before, or holdfast-system)';
 
-export const registerKubernetes: Register = (program, context, done) => {
+export const registerKubernetes: Register = (program, context, setExitCode) => {
   const kubernetes = program
     .command('kubernetes')
     .description('assign VIPs to Services of type LoadBalancer');
@@ -84,7 +84,7 @@ export const registerKubernetes: Register = (program, context, done) => {
         'or Services would lose their VIPs',
     )
     .option('--timeout <duration>', 'how long to wait for the controller', '1m')
-    .action(done((options: ConnectOptions) => connect(context, options)));
+    .action(async (options: ConnectOptions) => setExitCode(await connect(context, options)));
 
   withChangeFlags(
     withOutput(
@@ -94,7 +94,7 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option(...kubeconfigFlag)
     .option('--yes', 'confirm: Services lose their VIPs, or another load balancer serves them too')
     .option('--timeout <duration>', 'how long to wait for the controller', '1m')
-    .action(done((options: ConnectOptions) => set(context, options)));
+    .action(async (options: ConnectOptions) => setExitCode(await set(context, options)));
 
   withOutput(kubernetes.command('add-speakers').description('run a speaker pod on every worker'))
     .option(
@@ -107,11 +107,10 @@ export const registerKubernetes: Register = (program, context, done) => {
     .option(...diffFlag)
     .option('--yes', 'make an existing namespace privileged')
     .option('--timeout <duration>', 'how long to wait for the pods', '5m')
-    .action(
-      done(async (options: SpeakerOptions) =>
-        (await import('../kubernetes/speakers.ts')).addSpeakers(context, options),
-      ),
-    );
+    .action(async (options: SpeakerOptions) => {
+      const { addSpeakers } = await import('../kubernetes/speakers.ts');
+      setExitCode(await addSpeakers(context, options));
+    });
 
   withOutput(
     kubernetes.command('remove-speakers').description('delete those pods, and their keys and data'),
@@ -126,15 +125,11 @@ export const registerKubernetes: Register = (program, context, done) => {
 
   withOutput(
     kubernetes.command('status').description('show the controller and Services with problems'),
-  ).action(
-    done(async (options: OutputOptions) =>
-      show(
-        context,
-        options,
-        await withAgent(context, options, (agent) => agent.kubernetesStatus()),
-      ),
-    ),
-  );
+  ).action(async (options: OutputOptions) => {
+    const status = await withAgent(context, options, (agent) => agent.kubernetesStatus());
+    print(context, options, status, statusText(status));
+    setExitCode(isRunning(status) ? 0 : 1);
+  });
 
   withOutput(
     kubernetes
@@ -413,11 +408,6 @@ function holdsDrains(status: KubernetesStatus): boolean {
 
 function isRunning(status: KubernetesStatus): boolean {
   return status.connected && status.controller.state === 'running';
-}
-
-function show(context: Context, options: OutputOptions, status: KubernetesStatus): ExitCode {
-  print(context, options, status, statusText(status));
-  return isRunning(status) ? 0 : 1;
 }
 
 function deadNodeText({ name, markedPods, keptPods, keptBecause }: DeadNodeReport): string {

@@ -28,7 +28,7 @@ interface JoinOptions extends OutputOptions {
   readonly catchVip?: boolean;
 }
 
-export const registerLocal: Register = (program, context, done) => {
+export const registerLocal: Register = (program, context, setExitCode) => {
   const local = program
     .command('local')
     .description('run an API server proxy on a worker node; works without the VIP');
@@ -41,15 +41,13 @@ export const registerLocal: Register = (program, context, done) => {
   );
   withOutput(local.command('status').description('probe the API servers and show the results'))
     .option('--check', 'exit with 1 if no API server responds')
-    .action(
-      done(async (options: OutputOptions & { readonly check?: boolean }) => {
-        const { askStatus } = await import('../../local-proxy/status.ts');
-        const status = await askStatus(pathsOf(options));
-        print(context, options, status, statusText(status));
-        const isServed = status.ports.every(({ servers }) => servers.some((each) => each.answers));
-        return options.check === true && !isServed ? 1 : 0;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly check?: boolean }) => {
+      const { askStatus } = await import('../../local-proxy/status.ts');
+      const status = await askStatus(pathsOf(options));
+      print(context, options, status, statusText(status));
+      const isServed = status.ports.every(({ servers }) => servers.some((each) => each.answers));
+      setExitCode(options.check === true && !isServed ? 1 : 0);
+    });
   withOutput(local.command('leave').description('remove the local proxy configuration')).action(
     async (options: OutputOptions) => {
       const removed = await forget(pathsOf(options));

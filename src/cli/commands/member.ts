@@ -36,7 +36,7 @@ interface CanStopOptions extends CommonOptions {
 /** `--priority` accepts the values from minus this number to plus this number. */
 const MOST_PRIORITY = 10;
 
-export const registerMember: Register = (program, context, done) => {
+export const registerMember: Register = (program, context, setExitCode) => {
   const member = program
     .command('member')
     .description('list, drain, change and remove members; check a safe stop');
@@ -70,17 +70,15 @@ export const registerMember: Register = (program, context, done) => {
     .argument('[name]', 'default: this node')
     .option('--reserve', 'wait for the turn to stop, and keep other members waiting')
     .option('--timeout <duration>', 'with --reserve: stop waiting after this time', '2m')
-    .action(
-      done(async (given: string | undefined, options: CanStopOptions) => {
-        const name = given ?? null;
-        const timeoutMs = durationValue('--timeout', options.timeout);
-        const verdict = await withAgent(context, options, (agent) =>
-          options.reserve ? reserveStop(context, agent, { name, timeoutMs }) : agent.canStop(name),
-        );
-        print(context, options, verdict, `${verdict.ok ? 'yes' : 'no'}: ${verdict.reason}\n`);
-        return verdict.ok ? 0 : 1;
-      }),
-    );
+    .action(async (given: string | undefined, options: CanStopOptions) => {
+      const name = given ?? null;
+      const timeoutMs = durationValue('--timeout', options.timeout);
+      const verdict = await withAgent(context, options, (agent) =>
+        options.reserve ? reserveStop(context, agent, { name, timeoutMs }) : agent.canStop(name),
+      );
+      print(context, options, verdict, `${verdict.ok ? 'yes' : 'no'}: ${verdict.reason}\n`);
+      setExitCode(verdict.ok ? 0 : 1);
+    });
 };
 
 function registerChanges(member: Command, context: Context): void {

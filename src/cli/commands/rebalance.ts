@@ -35,7 +35,7 @@ interface RebalanceOptions extends OutputOptions {
  */
 const RATE_MAX = 100;
 
-export const registerRebalance: Register = (program, context, done) => {
+export const registerRebalance: Register = (program, context, setExitCode) => {
   withOutput(
     program
       .command('rebalance')
@@ -44,12 +44,12 @@ export const registerRebalance: Register = (program, context, done) => {
     .option('--frontend <name>', 'frontend name (default: all)')
     .option('--rate <count>', 'maximum connections closed per second', '5')
     .option('--dry-run', 'show the imbalance without closing connections')
-    .action(
-      done((options: RebalanceOptions) => {
-        const rate = integerValue('--rate', options.rate, 1, RATE_MAX);
-        return withAgent(context, options, (agent) => rebalance(context, agent, options, rate));
-      }),
-    );
+    .action(async (options: RebalanceOptions) => {
+      const rate = integerValue('--rate', options.rate, 1, RATE_MAX);
+      setExitCode(
+        await withAgent(context, options, (agent) => rebalance(context, agent, options, rate)),
+      );
+    });
 };
 
 async function rebalance(

@@ -26,21 +26,19 @@ export function withRestartFlags(command: Command): Command {
     .option('--yes', 'after that time, restart even if clients are interrupted');
 }
 
-export const registerRestart: Register = (program, context, done) => {
+export const registerRestart: Register = (program, context, setExitCode) => {
   withRestartFlags(
     withOutput(program.command('restart').description('restart the agent in its turn')),
-  ).action(
-    done(async (options: RestartOptions) => {
-      const { readAgentConfigIfThere } = await import('../../config/agent-file.ts');
-      // With a mistake in this file, the restart would leave the host without an agent.
-      await readAgentConfigIfThere(pathsOf(options).config);
-      const turn = await awaitTurn(context, options);
-      if (turn.ok) await restartUnit();
-      else if (options.output !== 'json') throw notSpared(turn.reason);
-      print(context, options, turn, 'the agent has restarted\n');
-      return turn.ok ? 0 : 1;
-    }),
-  );
+  ).action(async (options: RestartOptions) => {
+    const { readAgentConfigIfThere } = await import('../../config/agent-file.ts');
+    // With a mistake in this file, the restart would leave the host without an agent.
+    await readAgentConfigIfThere(pathsOf(options).config);
+    const turn = await awaitTurn(context, options);
+    if (turn.ok) await restartUnit();
+    else if (options.output !== 'json') throw notSpared(turn.reason);
+    print(context, options, turn, 'the agent has restarted\n');
+    setExitCode(turn.ok ? 0 : 1);
+  });
 };
 
 /** Waits until the agent may be restarted. With `--yes`, the result is always `ok`. */

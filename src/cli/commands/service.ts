@@ -29,7 +29,7 @@ const PATIENCE_MS: Millis = 30_000;
 const macvlanNote =
   "note: a pod or VM with a macvlan interface on the holder's NIC cannot reach the VIP through it";
 
-export const registerService: Register = (program, context, done) => {
+export const registerService: Register = (program, context, setExitCode) => {
   const service = program
     .command('service')
     .description('list, check and rebalance Services of type LoadBalancer');
@@ -58,30 +58,26 @@ export const registerService: Register = (program, context, done) => {
   )
     .argument('<name>', 'the Service, as NAME, NAMESPACE/NAME or its VIP')
     .option('-n, --namespace <name>', 'its namespace, if the name is not unique')
-    .action(
-      done(async (given: string, options: OutputOptions & { readonly namespace?: string }) => {
-        const isBareName = !given.includes('/') && ipFamily(given) === null;
-        const name = options.namespace && isBareName ? `${options.namespace}/${given}` : given;
-        const check = await withAgent(context, options, (agent) => agent.checkService({ name }));
-        print(context, options, check, checkText(check));
-        return check.verdict === 'fail' ? 1 : 0;
-      }),
-    );
+    .action(async (given: string, options: OutputOptions & { readonly namespace?: string }) => {
+      const isBareName = !given.includes('/') && ipFamily(given) === null;
+      const name = options.namespace && isBareName ? `${options.namespace}/${given}` : given;
+      const check = await withAgent(context, options, (agent) => agent.checkService({ name }));
+      print(context, options, check, checkText(check));
+      setExitCode(check.verdict === 'fail' ? 1 : 0);
+    });
 
   withOutput(
     service.command('rebalance').description('distribute Service VIPs evenly over the members'),
   )
     .option('--dry-run', 'list the moves without making them')
-    .action(
-      done(async (options: OutputOptions & { readonly dryRun?: boolean }) => {
-        const dryRun = options.dryRun === true;
-        const result = await withAgent(context, options, (agent) =>
-          rebalance(agent, context.clock, dryRun),
-        );
-        print(context, options, result, rebalanceText(result, dryRun));
-        return result.isEven ? 0 : 1;
-      }),
-    );
+    .action(async (options: OutputOptions & { readonly dryRun?: boolean }) => {
+      const dryRun = options.dryRun === true;
+      const result = await withAgent(context, options, (agent) =>
+        rebalance(agent, context.clock, dryRun),
+      );
+      print(context, options, result, rebalanceText(result, dryRun));
+      setExitCode(result.isEven ? 0 : 1);
+    });
 };
 
 function checkText({ service, steps, firstFailure }: ServiceCheck): string {

@@ -31,18 +31,16 @@ const WATCH_INTERVAL_MS = 1000;
 /** The error codes for an agent that is down or unresponsive. */
 const agentAway: ReadonlySet<string | undefined> = new Set(['agent-down', 'timeout']);
 
-export const registerStatus: Register = (program, context, done) => {
+export const registerStatus: Register = (program, context, setExitCode) => {
   withOutput(program.command('status').description('show cluster health and the holders of VIPs'))
     .option('--watch', 'refresh every second')
     .option('--check', 'print one line; exit status 0 if nothing is wrong, else 1')
     .option('--linearizable', 'confirm the result with the quorum')
-    .action(
-      done(async (options: StatusOptions) => {
-        if (options.watch === true) return watch(context, options);
-        const isHealthy = ({ verdict }: StatusDocument) => verdict === 'healthy';
-        return show(context, options, await readStatus(context, options, isHealthy));
-      }),
-    );
+    .action(async (options: StatusOptions) => {
+      if (options.watch === true) return watch(context, options);
+      const isHealthy = ({ verdict }: StatusDocument) => verdict === 'healthy';
+      setExitCode(show(context, options, await readStatus(context, options, isHealthy)));
+    });
 };
 
 /** An agent that has run for less than this may still be starting, or waiting for a leader. */
@@ -133,13 +131,13 @@ function show(context: Context, options: StatusOptions, document: StatusDocument
 }
 
 /** Runs until it is interrupted or its output is closed (`| head`). */
-async function watch(context: Context, options: StatusOptions): Promise<ExitCode> {
+async function watch(context: Context, options: StatusOptions): Promise<void> {
   const clear = context.terminal.isScreen && options.output !== 'json' ? '\x1b[H\x1b[2J' : '';
   for (;;) {
     const { document } = await readOnce(context, options);
     context.terminal.out(clear);
     show(context, options, document);
-    if ((await context.terminal.drain?.()) === false) return 0;
+    if ((await context.terminal.drain?.()) === false) return;
     await sleep(context.clock, WATCH_INTERVAL_MS);
   }
 }

@@ -27,7 +27,7 @@ export async function readVariables<T>(
 /** Parses the arguments of a command as that command would, without running it. */
 export function optionsOf<T>(context: Context, register: Register, args: readonly string[]): T {
   const program = new Command().exitOverride().configureOutput({ outputError: () => undefined });
-  register(program, context, () => async () => undefined);
+  register(program, context, () => undefined);
   const [command = program] = program.commands;
   const refusal = (why: string): UsageError =>
     new UsageError(`in the arguments of \`holdfast ${command.name()}\`: ${why}`);
