@@ -33,10 +33,6 @@ export type TimeValidity = 'valid' | 'expired' | 'not-yet-valid';
 /** Reports a member that was accepted by its key although its certificate is not valid now. */
 export type TimeAlarm = (nodeId: string, time: TimeValidity, certificate?: NodeCertificate) => void;
 
-export type Verification =
-  | { readonly ok: true; readonly time: TimeValidity; readonly certificate: NodeCertificate }
-  | { readonly ok: false; readonly reason: 'foreign-ca' | 'not-a-node-certificate' };
-
 /** Whether `id` is valid as a cluster's or a node's ID, which is embedded in certificate names. */
 export function isIdentifier(id: string): boolean {
   return idPattern.test(id);
@@ -97,23 +93,6 @@ function readNodeCertificate(certificate: X509Certificate): NodeCertificate | nu
 /** Whether `issuer` is a CA that signed `certificate`, whatever the time. */
 export function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
   return issuer.ca && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
-}
-
-/**
- * Whether one of `authorities` signed a node certificate, and whether it is currently valid.
- *
- * @param wallNowMs wall-clock ms since 1970.
- */
-export function verifyNodeCertificate(
-  certificate: X509Certificate,
-  authorities: readonly X509Certificate[],
-  wallNowMs: Millis,
-): Verification {
-  const signer = authorities.find((authority) => isSignedBy(certificate, authority));
-  if (signer === undefined) return { ok: false, reason: 'foreign-ca' };
-  const node = inspectNodeCertificate(certificate);
-  if (node === null) return { ok: false, reason: 'not-a-node-certificate' };
-  return { ok: true, time: timeValidity(node, wallNowMs), certificate: node };
 }
 
 export function timeValidity(

@@ -15,10 +15,10 @@ import type { Role } from '../../cluster/permissions.ts';
 import { endorsementOf, isEndorsed } from '../../pki/endorsement.ts';
 import {
   inspectNodeCertificate,
+  isSignedBy,
   type NodeCertificate,
   type TimeValidity,
   timeValidity,
-  verifyNodeCertificate,
 } from '../../pki/inspect.ts';
 
 /** A node ID's membership according to the replicated state. */
@@ -150,6 +150,5 @@ function identify(x509: X509Certificate, trust: Trust): Identified | Refusal {
 }
 
 function hasTrustedIssuer(certificate: X509Certificate, trust: Trust): boolean {
-  const verdict = verifyNodeCertificate(certificate, trust.authorities, trust.wallNowMs);
-  return verdict.ok || verdict.reason !== 'foreign-ca';
+  return trust.authorities.some((authority) => isSignedBy(certificate, authority));
 }

@@ -33,7 +33,7 @@ import {
   isSignedBy,
   parseCertificates,
   renewalDue,
-  verifyNodeCertificate,
+  timeValidity,
 } from '../../../src/pki/inspect.ts';
 import {
   backdateMs,
@@ -85,27 +85,23 @@ test('a node certificate names cluster and node and lasts from a day ago for a y
   assert.deepEqual(certificate.keyUsage, ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']);
 });
 
-test('verifyNodeCertificate() checks the signature and the time separately', async () => {
+test('the signature and the time of a certificate are checked separately', async () => {
   const certificate = parse(await issue(ca));
-  const authorities = [parse(ca.certificate)];
-  const at = (ms: number) => verifyNodeCertificate(certificate, authorities, ms);
+  const node = defined(inspectNodeCertificate(certificate), 'a node certificate');
 
-  const times = [-2 * DAY_MS, 0, 366 * DAY_MS].map((offsetMs) => at(wallNowMs + offsetMs));
-
-  assert.deepEqual(
-    times.map((verdict) => (verdict.ok ? verdict.time : verdict.reason)),
-    ['not-yet-valid', 'valid', 'expired'],
+  const times = [-2 * DAY_MS, 0, 366 * DAY_MS].map((offsetMs) =>
+    timeValidity(node, wallNowMs + offsetMs),
   );
+
+  assert.equal(isSignedBy(certificate, parse(ca.certificate)), true);
+  assert.deepEqual(times, ['not-yet-valid', 'valid', 'expired']);
 });
 
 test('verifyNodeCertificate() rejects another CA of the same name, and non-nodes', async () => {
   const certificate = parse(await issue(ca));
 
-  const foreign = verifyNodeCertificate(certificate, [parse(otherCa.certificate)], wallNowMs);
-  const notNode = verifyNodeCertificate(parse(ca.certificate), [parse(ca.certificate)], wallNowMs);
-
-  assert.deepEqual(foreign, { ok: false, reason: 'foreign-ca' });
-  assert.deepEqual(notNode, { ok: false, reason: 'not-a-node-certificate' });
+  assert.equal(isSignedBy(certificate, parse(otherCa.certificate)), false);
+  assert.equal(inspectNodeCertificate(parse(ca.certificate)), null);
 });
 
 test('a certificate signed late in the life of the CA ends with it', async () => {
