@@ -14,6 +14,7 @@ import {
   X509Certificate,
 } from 'node:crypto';
 import * as x509 from '@peculiar/x509';
+import { defined } from '../base/assert.ts';
 import type { Millis } from '../base/clock.ts';
 import { OperatingError } from '../base/errors.ts';
 import { caScope, endorse, endorsementOf, endorsementScheme } from './endorsement.ts';
@@ -244,7 +245,7 @@ function badRequest(why: string, cause?: unknown): OperatingError {
   return new OperatingError({
     code: 'bad-request',
     message: `the certificate request cannot be signed: ${why}`,
-    ...(cause === undefined ? {} : { cause }),
+    cause,
   });
 }
 
@@ -269,14 +270,8 @@ async function signingKey(privatePem: string): Promise<{
     const algorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' };
     return { key: key.toCryptoKey(algorithm, false, ['sign']), algorithm };
   }
-  const named = curve === undefined ? undefined : curves.get(curve);
-  if (named === undefined) {
-    throw new OperatingError({
-      code: 'ca-key-unsupported',
-      message: `the CA's key (${curve ?? key.asymmetricKeyType ?? 'unknown'}) is not supported`,
-      hint: 'use an ECDSA key on P-256, P-384 or P-521, or an RSA key',
-    });
-  }
+  // `loadCa` has refused all other kinds of keys.
+  const named = defined(curves.get(curve ?? ''), "the curve of the CA's key");
   const imported = { name: 'ECDSA', namedCurve: named.webName };
   return {
     key: key.toCryptoKey(imported, false, ['sign']),
