@@ -2,7 +2,7 @@
  * Records events for `holdfast events`, with a short delay and one write at a time. A stalled or
  * full disk loses events but affects nothing else.
  */
-import type { Clock, Millis, Timer } from '../../base/clock.ts';
+import { type Clock, type Millis, type Timer, within } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Fields, Logger } from '../../base/log.ts';
 import type { EventsPage } from '../../cluster/operations.ts';
@@ -140,14 +140,7 @@ export class Recorder {
     this.note('agent.stopped', {});
     this.#isClosed = true;
     this.#timer?.cancel();
-    const { clock } = this.#deps;
-    await new Promise<void>((resolve) => {
-      const giveUp = clock.after(FINAL_WRITE_MS, resolve);
-      void this.#write().finally(() => {
-        giveUp.cancel();
-        resolve();
-      });
-    });
+    await within(this.#deps.clock, FINAL_WRITE_MS, this.#write());
   }
 
   #noteOf(event: string, fields: Fields): Note {
