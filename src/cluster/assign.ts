@@ -6,7 +6,7 @@
 import type { Millis } from '../base/clock.ts';
 import { hostOf, hostPort } from '../base/ip.ts';
 import { sameData } from '../base/same-data.ts';
-import { atOnce, mapping, type Work } from '../base/slices.ts';
+import { mapping, type Work } from '../base/slices.ts';
 import type { Eligibility, NodeId } from '../raft/types.ts';
 import { effectiveHealthCheck, isKubernetesApi } from './spec/defaults.ts';
 import type {
@@ -101,22 +101,18 @@ export interface FrontendDuty extends Pick<FrontendSpec, 'proxyProtocol' | 'allo
   readonly http: Pick<HttpSpec, 'tls' | 'backendTls'> | null;
 }
 
-export interface Assignment {
-  readonly vip: VipDuty;
-  /**
-   * The frontends to load-balance. Every possible holder gets them, and not only the leader, so
-   * that its load balancer is ready before a failover.
-   */
-  readonly lb: { readonly frontends: readonly FrontendDuty[]; readonly reason: string };
-}
-
-export function assign(view: ClusterView, self: AssignSelf, now: Millis): Assignment {
-  return { vip: vipDuty(view, self, now), lb: atOnce(lbDuty(view)) };
+/**
+ * The frontends to load-balance. Every possible holder gets them, and not only the leader, so that
+ * its load balancer is ready before a failover.
+ */
+export interface LbDuty {
+  readonly frontends: readonly FrontendDuty[];
+  readonly reason: string;
 }
 
 /**
- * Decides whether this host holds the VIPs. Unlike the rest of {@link assign}, this is fast however
- * many frontends there are.
+ * Decides whether this host holds the VIPs. Unlike {@link lbDuty}, this is fast however many
+ * frontends there are.
  */
 export function vipDuty(view: ClusterView, self: AssignSelf, now: Millis): VipDuty {
   const refusal = refuseHold(view, self, now);
@@ -166,7 +162,7 @@ function describeLeader(view: ClusterView): string {
   return `${memberName(view.state, view.leader)} is the leader`;
 }
 
-export function* lbDuty(view: ClusterView): Work<Assignment['lb']> {
+export function* lbDuty(view: ClusterView): Work<LbDuty> {
   const { state } = view;
   const self = memberById(state, view.selfId);
   if (self === undefined) return { frontends: [], reason: 'this node is not a member' };

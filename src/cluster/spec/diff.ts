@@ -5,7 +5,7 @@
 
 import { nowhere } from '../../base/interface-selector.ts';
 import { sameData } from '../../base/same-data.ts';
-import { atOnce, type Work } from '../../base/slices.ts';
+import type { Work } from '../../base/slices.ts';
 import { frontendBody, specBody } from './document.ts';
 import { isAggregated, poolCovers } from './pools.ts';
 import { type BgpPeerSpec, peerScope } from './routing.ts';
@@ -39,10 +39,6 @@ function differ(left: Spec, right: Spec): boolean {
  * One line per difference: `+ path: value`, `- path: value`, `~ path: old → new`; none if equal.
  * After {@link MAX_DIFF_LINES}, a last line says that there are more.
  */
-export function diffSpecs(before: Spec, after: Spec): string[] {
-  return atOnce(diffingSpecs(before, after));
-}
-
 export function* diffingSpecs(before: Spec, after: Spec): Work<string[]> {
   let [changed, added]: [string[], string[]] = [[], []];
   for (const section of changedSections(before, after)) {
@@ -116,7 +112,7 @@ function backupOrder(backends: readonly StaticBackend[]): { readonly backupOrder
   return backups.length < 2 ? {} : { backupOrder: backups.map(itemName).join(', ') };
 }
 
-/** Like {@link diffSpecs}, for any two values of a document. */
+/** Like {@link diffingSpecs}, for any two values of a document. */
 export function diffValues(root: string, old: unknown, now: unknown): string[] {
   return linesOf({ root, old, now }).flat();
 }

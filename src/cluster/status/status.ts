@@ -1,7 +1,7 @@
 /** Builds the status document from this node's facts, with null for what it cannot know. Pure. */
 
 import { nowhere } from '../../base/interface-selector.ts';
-import { atOnce, mapping, type Work } from '../../base/slices.ts';
+import { mapping, type Work } from '../../base/slices.ts';
 import type { PeerStatus } from '../../raft/rawnode.ts';
 import { eligibilityOf } from '../assign.ts';
 import { type Detection, findingsOf } from '../findings/finding.ts';
@@ -36,10 +36,6 @@ import type { LocalFacts } from './local-facts.ts';
 import { observersOf } from './observed-by.ts';
 import { servicesStatus } from './services.ts';
 import { assess } from './warnings.ts';
-
-export function buildStatus(facts: StatusFacts): StatusDocument {
-  return atOnce(buildingStatus(facts));
-}
 
 export function* buildingStatus(facts: StatusFacts): Work<StatusDocument> {
   const rest = statusWithoutFrontends(facts);

@@ -1,6 +1,6 @@
 /** Turns changes in the backends' states into events. */
 import type { Millis } from '../../base/clock.ts';
-import { atOnce, type Work } from '../../base/slices.ts';
+import type { Work } from '../../base/slices.ts';
 import type { LocalFrontend } from '../../cluster/status/local-facts.ts';
 import type { Noted } from './members.ts';
 
@@ -33,10 +33,6 @@ export class Backends {
   /** Whether some backends need another check even if nothing changes. */
   get isUnsettled(): boolean {
     return this.#isUnsettled;
-  }
-
-  check(frontends: Iterable<LocalFrontend>, now: Millis): readonly NotedAt[] {
-    return atOnce(this.checking(frontends, now));
   }
 
   *checking(frontends: Iterable<LocalFrontend>, now: Millis): Work<readonly NotedAt[]> {

@@ -1,6 +1,7 @@
 /** A cluster in memory, on which `holdfast reconcile cluster` runs as the Ansible role runs it. */
 import assert from 'node:assert/strict';
-import { diffSpecs } from '../../../src/cluster/spec/diff.ts';
+import { atOnce } from '../../../src/base/slices.ts';
+import { diffingSpecs } from '../../../src/cluster/spec/diff.ts';
 import { defaultSpec, specToDocument } from '../../../src/cluster/spec/document.ts';
 import { parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
@@ -27,7 +28,7 @@ export class Cluster {
       getSpec: async () => specToDocument({ clusterName: 'c', revision: 1, spec: this.spec }),
       applySpec: async ({ document, dryRun }) => {
         const { spec } = parseSpecDocument(document, { unsupportedDataPath: () => null });
-        const changes = diffSpecs(this.spec, spec);
+        const changes = atOnce(diffingSpecs(this.spec, spec));
         if (!dryRun) this.spec = spec;
         return { changed: changes.length > 0, revision: 1, changes };
       },

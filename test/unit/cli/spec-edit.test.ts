@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OperatingError } from '../../../src/base/errors.ts';
+import { atOnce } from '../../../src/base/slices.ts';
 import {
   addBackend,
   addFrontend,
@@ -14,7 +15,7 @@ import {
   type SpecEdit,
 } from '../../../src/cli-common/spec-edit.ts';
 import { defaultHealthCheck } from '../../../src/cluster/spec/defaults.ts';
-import { diffSpecs } from '../../../src/cluster/spec/diff.ts';
+import { diffingSpecs } from '../../../src/cluster/spec/diff.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
 
@@ -107,7 +108,7 @@ const edits: readonly [what: string, before: Spec, edit: SpecEdit, changes: read
 
 for (const [what, before, edit, changes] of edits) {
   test(`${what} changes ${changes.length === 0 ? 'nothing' : 'just that'}`, () => {
-    assert.deepEqual(diffSpecs(before, edit(before)), changes);
+    assert.deepEqual(atOnce(diffingSpecs(before, edit(before))), changes);
   });
 }
 

@@ -1,12 +1,14 @@
 /** How Raft state maps to VIP and balancer duties, and when learners are promoted. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { atOnce } from '../../../src/base/slices.ts';
 import {
   type AssignSelf,
-  assign,
   eligibilityOf,
   frontendDuty,
   hostOf,
+  lbDuty,
+  vipDuty,
 } from '../../../src/cluster/assign.ts';
 import { bestSuccessor, learnersToPromote } from '../../../src/cluster/membership/promotion.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
@@ -85,8 +87,8 @@ function withSelf(fields: Partial<Member>): ClusterView {
   return { ...leading, state: { ...state, members: [member('n1', fields)] } };
 }
 
-test('assign() gives the VIP to the leader that has the lease', () => {
-  const { vip } = assign(leading, self, 500);
+test('vipDuty() gives the VIP to the leader that has the lease', () => {
+  const vip = vipDuty(leading, self, 500);
 
   assert.deepEqual(vip.hold, { epoch: 3, deadline: 1000 });
   assert.deepEqual(vip.vips, [{ address: '10.0.0.100', interface: null, onConflict: 'defend' }]);
@@ -164,15 +166,15 @@ const withheld: readonly {
 ];
 
 for (const row of withheld) {
-  test(`assign() withholds the VIP when ${row.name}`, () => {
-    const { vip } = assign(row.view, row.self ?? self, row.now ?? 500);
+  test(`vipDuty() withholds the VIP when ${row.name}`, () => {
+    const vip = vipDuty(row.view, row.self ?? self, row.now ?? 500);
 
     assert.equal(vip.hold, null);
     assert.equal(vip.reason, row.want);
   });
 }
 
-test('assign() makes every member but witnesses a backend, drained as in the spec', () => {
+test('lbDuty() makes every member but witnesses a backend, drained as in the spec', () => {
   const [frontend] = state.spec.frontends;
   assert.ok(frontend !== undefined);
   const fixed = { port: 1, weight: 2, draining: false, mode: 'direct' as const };
@@ -185,7 +187,7 @@ test('assign() makes every member but witnesses a backend, drained as in the spe
   };
   const spec = { ...state.spec, frontends: [{ ...frontend, backends }] };
 
-  const { lb } = assign({ ...leading, state: { ...state, spec } }, self, 500);
+  const lb = atOnce(lbDuty({ ...leading, state: { ...state, spec } }));
 
   const mode = 'masquerade';
   assert.deepEqual(lb.frontends[0]?.backends, [
@@ -197,12 +199,12 @@ test('assign() makes every member but witnesses a backend, drained as in the spe
   ]);
 });
 
-test('assign() gives frontends to followers and none to witnesses', () => {
+test('lbDuty() gives frontends to followers and none to witnesses', () => {
   const follower = { ...leading, selfId: 'n2', role: 'follower' as const };
 
-  assert.equal(assign(follower, self, 500).lb.frontends.length, 1);
-  assert.equal(assign({ ...follower, selfId: 'n3' }, self, 500).lb.frontends.length, 0);
-  assert.equal(assign({ ...follower, selfId: 'n9' }, self, 500).lb.frontends.length, 0);
+  assert.equal(atOnce(lbDuty(follower)).frontends.length, 1);
+  assert.equal(atOnce(lbDuty({ ...follower, selfId: 'n3' })).frontends.length, 0);
+  assert.equal(atOnce(lbDuty({ ...follower, selfId: 'n9' })).frontends.length, 0);
 });
 
 test('eligibilityOf() does not depend on the leader', () => {

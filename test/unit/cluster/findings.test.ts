@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as settled } from 'node:timers/promises';
+import { atOnce } from '../../../src/base/slices.ts';
 import { catalog, catalogSections } from '../../../src/cluster/findings/catalog.ts';
 import { type Detection, findingOf, findingsOf } from '../../../src/cluster/findings/finding.ts';
 import { type FindingsReport, HostReports } from '../../../src/cluster/findings/host-reports.ts';
@@ -14,7 +15,7 @@ import {
   sharedFindings,
   withFindings,
 } from '../../../src/cluster/status/peer-findings.ts';
-import { buildStatus } from '../../../src/cluster/status/status.ts';
+import { buildingStatus } from '../../../src/cluster/status/status.ts';
 import { facts, founded, local, member, view, withMembers } from './status-facts.ts';
 
 const linkDown: Detection = { code: 'service-link-down', subject: 'eth1', message: 'eth1 is down' };
@@ -82,13 +83,13 @@ function leaderStatus(changes: { readonly isReachable?: boolean; readonly term?:
   reports.note({ nodeId: 'w1', findings: [reported] }, term);
   const contacts = new Map([['w1', { reachable: isReachable, lastContactMs: 1 }]]);
   const members = [...founded.members, member('w1', { role: 'speaker', joinsAs: 'speaker' })];
-  return buildStatus(withMembers(members, { reports, local: { ...local, contacts } }));
+  return atOnce(buildingStatus(withMembers(members, { reports, local: { ...local, contacts } })));
 }
 
 test("a member's report reaches the others through the leader", () => {
   const line = 'on w1: eth1 is down; repair it';
   const leader = leaderStatus();
-  const follower = buildStatus({ ...facts, local: { ...local, name: 'n2' } });
+  const follower = atOnce(buildingStatus({ ...facts, local: { ...local, name: 'n2' } }));
   const whole = withFindings(follower, sharedFindings(follower, [leader]));
 
   assert.deepEqual([leader.verdict, leader.warnings[0]], ['degraded', line]);
@@ -98,14 +99,14 @@ test("a member's report reaches the others through the leader", () => {
 test('a report ends with its member, with the term, and with a newer reply from that member', () => {
   assert.equal(leaderStatus({ isReachable: false }).verdict, 'healthy');
   assert.equal(leaderStatus({ term: view.term - 1 }).verdict, 'healthy');
-  const recovered = buildStatus({ ...facts, local: { ...local, name: 'w1' } });
+  const recovered = atOnce(buildingStatus({ ...facts, local: { ...local, name: 'w1' } }));
   assert.deepEqual(sharedFindings(recovered, [leaderStatus()]), []);
 });
 
 test('a failed hook is shown once, although both its report and its status name it', () => {
   const message = 'the claim hook for 10.0.0.100 failed on n1 (1 attempt, retrying): exit 1';
   const alarms = [{ code: 'hook-failed', subject: '10.0.0.100', message }] as const;
-  const own = buildStatus({ ...facts, local: { ...local, alarms } });
+  const own = atOnce(buildingStatus({ ...facts, local: { ...local, alarms } }));
   const listed = listedFaults({ ...own, hooks: { failures: [message] } } as typeof own);
 
   assert.deepEqual(

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { atOnce } from '../../../src/base/slices.ts';
 import { specFromProto, specToProto } from '../../../src/cluster/spec/codec.ts';
-import { diffSpecs, MAX_DIFF_LINES, sameSpec } from '../../../src/cluster/spec/diff.ts';
+import { diffingSpecs, MAX_DIFF_LINES, sameSpec } from '../../../src/cluster/spec/diff.ts';
 import {
   isLargeDocument,
   parseSpecDocument,
@@ -48,10 +48,10 @@ test('the problems of several frontends are reported together, up to a bound', (
 
 test('a diff is bounded, ignores order and finds a single change', () => {
   const { spec } = parseSpecDocument(documentOf(1), options);
-  assert.equal(diffSpecs(spec, { ...spec, frontends: [] }).length, MAX_DIFF_LINES + 1);
+  assert.equal(atOnce(diffingSpecs(spec, { ...spec, frontends: [] })).length, MAX_DIFF_LINES + 1);
   assert.ok(sameSpec(spec, { ...spec, frontends: spec.frontends.toReversed() }));
   const next = parseSpecDocument(documentOf(2), options).spec;
-  assert.deepEqual(diffSpecs(spec, next), ['~ frontends[f511].port: 1 → 2']);
+  assert.deepEqual(atOnce(diffingSpecs(spec, next)), ['~ frontends[f511].port: 1 → 2']);
 });
 
 test('only the frontends that changed are decoded again', () => {

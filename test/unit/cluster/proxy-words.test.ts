@@ -1,9 +1,10 @@
 /** Messages name the service proxy that runs, and the remedy that works with it. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { atOnce } from '../../../src/base/slices.ts';
 import { noServices, type ServiceState } from '../../../src/cluster/state/services.ts';
 import type { ServiceProxy } from '../../../src/cluster/status/proxy-words.ts';
-import { buildStatus } from '../../../src/cluster/status/status.ts';
+import { buildingStatus } from '../../../src/cluster/status/status.ts';
 import { facts, founded, local, member, view } from './status-facts.ts';
 
 const address = '10.0.0.200';
@@ -23,11 +24,13 @@ function warningsOf(changes: Partial<ServiceState>, proxy: ServiceProxy): string
   const spec = { ...founded.spec, pools: [{ ...pool, autoAssign: true }] };
   const members = [...founded.members, member('w1', { role: 'speaker', joinsAs: 'speaker' })];
   const serviceVips = { held: [], problems: [], serviceProxy: () => proxy };
-  return buildStatus({
-    ...facts,
-    view: { ...view, state: { ...founded, members, spec, services } },
-    local: { ...local, serviceVips },
-  }).warnings.join('\n');
+  return atOnce(
+    buildingStatus({
+      ...facts,
+      view: { ...view, state: { ...founded, members, spec, services } },
+      local: { ...local, serviceVips },
+    }),
+  ).warnings.join('\n');
 }
 
 test('a proxy that is not ready is called by its name', () => {

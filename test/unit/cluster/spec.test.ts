@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OperatingError } from '../../../src/base/errors.ts';
+import { atOnce } from '../../../src/base/slices.ts';
 import { specFromProto, specToProto } from '../../../src/cluster/spec/codec.ts';
-import { diffSpecs, needsConfirmation, sameSpec } from '../../../src/cluster/spec/diff.ts';
+import { diffingSpecs, needsConfirmation, sameSpec } from '../../../src/cluster/spec/diff.ts';
 import { defaultSpec, specToDocument } from '../../../src/cluster/spec/document.ts';
 import { type ParsedDocument, parseSpecDocument } from '../../../src/cluster/spec/parse.ts';
 import type { Spec } from '../../../src/cluster/spec/spec.ts';
@@ -449,7 +450,7 @@ test('defaultSpec() is a document that apply accepts', () => {
   );
 });
 
-test('diffSpecs() names what was added, removed and changed', () => {
+test('diffingSpecs() names what was added, removed and changed', () => {
   const after: Spec = {
     ...plain,
     timing: 'wan',
@@ -457,7 +458,7 @@ test('diffSpecs() names what was added, removed and changed', () => {
     frontends: plain.frontends.slice(0, 1),
   };
 
-  const lines = diffSpecs(plain, after);
+  const lines = atOnce(diffingSpecs(plain, after));
 
   assert.equal(lines[0], '~ timing: auto → wan');
   assert.ok(lines.includes('+ vips[10.0.0.101].interface: eth1'));

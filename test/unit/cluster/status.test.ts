@@ -1,6 +1,7 @@
 /** The status document: its contents, its wording, and what it reports as unknown. */
 import assert from 'node:assert/strict';
 import { describe, it, test } from 'node:test';
+import { atOnce } from '../../../src/base/slices.ts';
 import { statusText } from '../../../src/cli/status-text.ts';
 import { connectionRefused, unresolved } from '../../../src/cluster/reasons.ts';
 import { poolAddresses, poolSize } from '../../../src/cluster/spec/pools.ts';
@@ -9,7 +10,7 @@ import { type Allocation, noServices } from '../../../src/cluster/state/services
 import { emptyState } from '../../../src/cluster/state/state.ts';
 import type { StatusFacts } from '../../../src/cluster/status/facts.ts';
 import { Observations } from '../../../src/cluster/status/observations.ts';
-import { buildStatus, offlineStatus } from '../../../src/cluster/status/status.ts';
+import { buildingStatus, offlineStatus } from '../../../src/cluster/status/status.ts';
 import { type Transition, Transitions } from '../../../src/cluster/status/transitions.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import { serviceChanges } from '../../../src/events/agent/services.ts';
@@ -60,8 +61,8 @@ describe('1,000 Services on 100 speakers', () => {
   }
 
   it('is healthy when every VIP with a ready endpoint has a holder', () => {
-    assert.equal(buildStatus(withLast('s1')).verdict, 'healthy');
-    assert.equal(buildStatus(withLast(null, [])).verdict, 'healthy');
+    assert.equal(atOnce(buildingStatus(withLast('s1'))).verdict, 'healthy');
+    assert.equal(atOnce(buildingStatus(withLast(null, []))).verdict, 'healthy');
   });
 
   it('is degraded by one VIP without a holder, and names it on one screen', () => {
@@ -73,7 +74,7 @@ describe('1,000 Services on 100 speakers', () => {
       [withLast('gone'), 'a removed member'],
       [withLast('n1'), 'has not claimed it'],
     ] as const) {
-      const text = statusText(buildStatus(given), wallNowMs);
+      const text = statusText(atOnce(buildingStatus(given)), wallNowMs);
       assert.match(text, new RegExp(`^DEGRADED.*\\n\\n! Service VIP ${last} .*${reason}`));
       assert.ok(text.split('\n').length < 45, text);
     }
@@ -106,19 +107,21 @@ test('a healthy installation of the chart has no warning', () => {
     const spec = { ...founded.spec, vips: [], frontends: [], pools };
     const members = [...founded.members, member('w1', { role: 'speaker', joinsAs: 'speaker' })];
     const kubernetes = { id: 'k' } as KubernetesConnection;
-    const status = buildStatus({
-      ...facts,
-      view: { ...view, state: { ...founded, spec, members, services: noServices, kubernetes } },
-      local: { ...local, vips: [], frontends: [], isChartPod: true },
-    });
+    const status = atOnce(
+      buildingStatus({
+        ...facts,
+        view: { ...view, state: { ...founded, spec, members, services: noServices, kubernetes } },
+        local: { ...local, vips: [], frontends: [], isChartPod: true },
+      }),
+    );
     return statusText(status, wallNowMs).replaceAll(/\s+/g, ' ');
   };
   assert.doesNotMatch(textWith('keep'), /survives no|!/);
   assert.match(textWith('release'), /survives no further failure [^!]*$/);
 });
 
-test('buildStatus() of a founder that serves', () => {
-  const status = buildStatus(facts);
+test('buildingStatus() of a founder that serves', () => {
+  const status = atOnce(buildingStatus(facts));
 
   assert.equal(status.verdict, 'healthy');
   assert.deepEqual(status.warnings, ['one voter survives no failure; join two more hosts']);
@@ -140,7 +143,7 @@ test('buildStatus() of a founder that serves', () => {
   assert.deepEqual(status.frontends[0]?.backends[0]?.since, '2026-01-01T00:00:00.000Z');
 });
 
-test('buildStatus() warns of each missing guard, with its cause and a remedy', () => {
+test('buildingStatus() warns of each missing guard, with its cause and a remedy', () => {
   const lacking = (...names: readonly string[]) => {
     const guards = ['fence-ebpf', 'fence-nft', 'steering', 'real-time'].map((name) => {
       const isThere = !names.includes(name);
@@ -150,7 +153,7 @@ test('buildStatus() warns of each missing guard, with its cause and a remedy', (
         cure: isThere ? null : 'do so',
       };
     });
-    return buildStatus({ ...facts, local: { ...local, guards } });
+    return atOnce(buildingStatus({ ...facts, local: { ...local, guards } }));
   };
 
   for (const name of ['fence-ebpf', 'fence-nft', 'steering']) {
@@ -161,30 +164,30 @@ test('buildStatus() warns of each missing guard, with its cause and a remedy', (
   }
   // Tuning is left to `doctor`.
   assert.equal(lacking('real-time').verdict, 'healthy');
-  assert.deepEqual(lacking('real-time').warnings, buildStatus(facts).warnings);
+  assert.deepEqual(lacking('real-time').warnings, atOnce(buildingStatus(facts)).warnings);
 });
 
-test('buildStatus() names the holder on a follower, and none without a quorum', () => {
+test('buildingStatus() names the holder on a follower, and none without a quorum', () => {
   const follower = { ...view, selfId: 'n2', role: 'follower' as const };
   const state = { ...founded, members: [...founded.members, member('n2')] };
   const away = { ...local, vips: [] };
   const with2 = { ...facts, local: away, view: { ...follower, state } };
 
-  assert.equal(buildStatus(with2).vips[0]?.holder, 'one');
-  assert.equal(buildStatus(with2).members[0]?.reachable, null);
-  assert.equal(buildStatus(with2).cluster.failuresLeft, null);
+  assert.equal(atOnce(buildingStatus(with2)).vips[0]?.holder, 'one');
+  assert.equal(atOnce(buildingStatus(with2)).members[0]?.reachable, null);
+  assert.equal(atOnce(buildingStatus(with2)).cluster.failuresLeft, null);
   const lost = { ...with2, view: { ...with2.view, quorum: false } };
-  assert.equal(buildStatus(lost).vips[0]?.holder, null);
-  assert.equal(buildStatus(lost).verdict, 'down');
+  assert.equal(atOnce(buildingStatus(lost)).vips[0]?.holder, null);
+  assert.equal(atOnce(buildingStatus(lost)).verdict, 'down');
 });
 
-test('buildStatus() names the last resort and its risk, only without a quorum', () => {
+test('buildingStatus() names the last resort and its risk, only without a quorum', () => {
   const members = [...founded.members, member('n2'), member('n3')];
   const state = { ...founded, members };
   const follower = { ...view, selfId: 'n2', role: 'follower' as const, quorum: false, state };
   const advice = (changes: Partial<ClusterView>) =>
-    buildStatus({ ...facts, view: { ...follower, ...changes } }).warnings.find((warning) =>
-      warning.includes('holdfast recover'),
+    atOnce(buildingStatus({ ...facts, view: { ...follower, ...changes } })).warnings.find(
+      (warning) => warning.includes('holdfast recover'),
     );
 
   assert.match(
@@ -309,8 +312,8 @@ const judgements: readonly {
 ];
 
 for (const row of judgements) {
-  test(`buildStatus() says it when ${row.name}`, () => {
-    const { verdict, warnings } = buildStatus(row.facts);
+  test(`buildingStatus() says it when ${row.name}`, () => {
+    const { verdict, warnings } = atOnce(buildingStatus(row.facts));
 
     assert.equal(verdict, row.verdict);
     assert.ok(
@@ -381,7 +384,9 @@ describe('observedBy', () => {
 
   it('shows whether each other member reaches the VIP, and why not', () => {
     const reports = [observed('n2', ''), observed('n3', 'no ARP answer')];
-    const status = buildStatus({ ...facts, view: { ...view, state }, observed: reports });
+    const status = atOnce(
+      buildingStatus({ ...facts, view: { ...view, state }, observed: reports }),
+    );
 
     assert.deepEqual(status.vips[0]?.observedBy, { n2: true, n3: false, n4: null });
     assert.ok(
@@ -392,7 +397,9 @@ describe('observedBy', () => {
 
   it('leaves out what was seen before the claim', () => {
     const reports = [observed('n2', 'no ARP answer', wallNowMs - 1)];
-    const status = buildStatus({ ...facts, view: { ...view, state }, observed: reports });
+    const status = atOnce(
+      buildingStatus({ ...facts, view: { ...view, state }, observed: reports }),
+    );
 
     assert.deepEqual(status.vips[0]?.observedBy, { n2: null, n3: null, n4: null });
     assert.doesNotMatch(status.warnings.join('\n'), /cannot reach/);
@@ -402,12 +409,14 @@ describe('observedBy', () => {
     const [vip] = local.vips;
     assert.ok(vip !== undefined);
     const seen = { address: vip.address, reached: true, reason: '' };
-    const status = buildStatus({
-      ...facts,
-      view: { ...view, state, role: 'follower', leader: 'n2' },
-      local: { ...local, vips: [{ ...vip, heldHere: false, observed: seen }] },
-      observed: [observed('n3', '')],
-    });
+    const status = atOnce(
+      buildingStatus({
+        ...facts,
+        view: { ...view, state, role: 'follower', leader: 'n2' },
+        local: { ...local, vips: [{ ...vip, heldHere: false, observed: seen }] },
+        observed: [observed('n3', '')],
+      }),
+    );
 
     assert.deepEqual(status.vips[0]?.observedBy, { n1: true, n3: null, n4: null });
   });
@@ -423,11 +432,13 @@ describe('observedBy', () => {
         heldHere: false,
         observed: { address: vip.address, reached: false, reason, code, failures },
       }));
-      const { warnings } = buildStatus({
-        ...facts,
-        view: { ...view, state, role: 'follower', leader: 'n2' },
-        local: { ...local, vips },
-      });
+      const { warnings } = atOnce(
+        buildingStatus({
+          ...facts,
+          view: { ...view, state, role: 'follower', leader: 'n2' },
+          local: { ...local, vips },
+        }),
+      );
 
       assert.equal(
         warnings.join().includes(`${local.name} cannot reach 10.0.0.100: ${reason}`),
@@ -472,12 +483,14 @@ test('before the first API server there is no fault, and status shows the next s
   };
   const members = [...founded.members, member('n2')];
   const judged = (awaitsFirstServer: boolean) =>
-    buildStatus(
-      withMembers(members, {
-        local: { ...local, frontends, awaitsFirstServer },
-        observed: [refused],
-        raft: { ...facts.raft, peers: [{ ...silent, recentlyActive: true }] },
-      }),
+    atOnce(
+      buildingStatus(
+        withMembers(members, {
+          local: { ...local, frontends, awaitsFirstServer },
+          observed: [refused],
+          raft: { ...facts.raft, peers: [{ ...silent, recentlyActive: true }] },
+        }),
+      ),
     );
 
   const before = judged(true);
@@ -502,11 +515,13 @@ test("the wait covers a distribution's other ports, and names that distribution'
     const { state } = facts.view;
     const spec = { ...state.spec, frontends: withPorts(state.spec.frontends) };
     const frontends = withPorts(local.frontends).map((each) => ({ ...each, backends: [down] }));
-    const { verdict, warnings } = buildStatus({
-      ...facts,
-      view: { ...facts.view, state: { ...state, spec } },
-      local: { ...local, frontends, awaitsFirstServer: true, distribution },
-    });
+    const { verdict, warnings } = atOnce(
+      buildingStatus({
+        ...facts,
+        view: { ...facts.view, state: { ...state, spec } },
+        local: { ...local, frontends, awaitsFirstServer: true, distribution },
+      }),
+    );
     return `${verdict}: ${warnings[0]}`;
   };
   assert.match(judged([8132, 9443]), /^healthy: .*install k0s with `externalAddress: "10.0.0.100"/);
@@ -523,10 +538,12 @@ test('the wait for the first API server does not hide the faults of other fronte
       port: 443,
       backends: frontend.backends.map((backend) => ({ ...backend, state })),
     }));
-    const status = buildStatus({
-      ...facts,
-      local: { ...local, frontends, awaitsFirstServer: true },
-    });
+    const status = atOnce(
+      buildingStatus({
+        ...facts,
+        local: { ...local, frontends, awaitsFirstServer: true },
+      }),
+    );
     assert.equal(status.verdict, 'degraded');
     assert.match(status.warnings[0] ?? '', /of ingress/);
   }

@@ -1,6 +1,7 @@
 /** The verdict reports the clients that fail, and no others, with advice that fits the host. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { atOnce } from '../../../src/base/slices.ts';
 import { statusText } from '../../../src/cli/status-text.ts';
 import type { FrontendSpec } from '../../../src/cluster/spec/spec.ts';
 import { noFindings } from '../../../src/cluster/state/controller-findings.ts';
@@ -9,12 +10,12 @@ import { noServices, type ServiceState } from '../../../src/cluster/state/servic
 import type { StatusFacts } from '../../../src/cluster/status/facts.ts';
 import type { LocalBackend, LocalFacts } from '../../../src/cluster/status/local-facts.ts';
 import { sharedFindings, withFindings } from '../../../src/cluster/status/peer-findings.ts';
-import { buildStatus } from '../../../src/cluster/status/status.ts';
+import { buildingStatus } from '../../../src/cluster/status/status.ts';
 import { backend, facts, founded, local, member, view, wallNowMs } from './status-facts.ts';
 
 const address = '10.0.0.200';
 const speakers = ['w1', 'w2'].map((id) => member(id, { role: 'speaker', joinsAs: 'speaker' }));
-const textOf = (given: StatusFacts): string => statusText(buildStatus(given), wallNowMs);
+const textOf = (given: StatusFacts): string => statusText(atOnce(buildingStatus(given)), wallNowMs);
 
 interface Changes {
   readonly services?: Partial<ServiceState>;
@@ -171,9 +172,9 @@ test('status warns of a certificate that expires', () => {
 });
 
 test("every member repeats the holder's faults, and those of any member's health check", () => {
-  const speaker = buildStatus(onSpeaker({}));
+  const speaker = atOnce(buildingStatus(onSpeaker({})));
   const repeated = (given: StatusFacts): string => {
-    const shared = sharedFindings(speaker, [buildStatus(given)]);
+    const shared = sharedFindings(speaker, [atOnce(buildingStatus(given))]);
     const { verdict, warnings } = withFindings(speaker, shared);
     return `${verdict}: ${warnings.join('\n')}`;
   };

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
+import { atOnce } from '../../../src/base/slices.ts';
 import { emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { LocalFrontend } from '../../../src/cluster/status/local-facts.ts';
 import { Backends } from '../../../src/events/agent/backends.ts';
@@ -205,18 +206,20 @@ describe('Backends', () => {
 
   it('assumes that a backend is up, and reports changes', () => {
     const backends = new Backends();
-    assert.deepEqual(events(backends.check(frontend('down'), 0)), []);
+    assert.deepEqual(events(atOnce(backends.checking(frontend('down'), 0))), []);
     assert.ok(backends.isUnsettled);
-    assert.deepEqual(events(backends.check(frontend('up'), 1_000)), []);
-    assert.deepEqual(events(backends.check(frontend('down'), 2_000)), ['backend.down']);
-    assert.deepEqual(events(backends.check(frontend('draining'), 3_000)), ['backend.draining']);
-    assert.deepEqual(events(backends.check([], 4_000)), []);
+    assert.deepEqual(events(atOnce(backends.checking(frontend('up'), 1_000))), []);
+    assert.deepEqual(events(atOnce(backends.checking(frontend('down'), 2_000))), ['backend.down']);
+    assert.deepEqual(events(atOnce(backends.checking(frontend('draining'), 3_000))), [
+      'backend.draining',
+    ]);
+    assert.deepEqual(events(atOnce(backends.checking([], 4_000))), []);
   });
 
   it('reports a backend that never came up', () => {
     const backends = new Backends();
-    backends.check(frontend('down'), 0);
-    assert.deepEqual(events(backends.check(frontend('down'), 10_000)), ['backend.down']);
+    atOnce(backends.checking(frontend('down'), 0));
+    assert.deepEqual(events(atOnce(backends.checking(frontend('down'), 10_000))), ['backend.down']);
   });
 });
 

@@ -6,12 +6,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { localFacts } from '../../../src/agent/facts.ts';
 import { silentLogger } from '../../../src/base/log.ts';
-import { assign, eligibilityOf } from '../../../src/cluster/assign.ts';
+import { atOnce } from '../../../src/base/slices.ts';
+import { eligibilityOf, vipDuty } from '../../../src/cluster/assign.ts';
 import { withProblem } from '../../../src/cluster/node/disk-problem.ts';
 import { defaultSpec } from '../../../src/cluster/spec/document.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import type { StatusDocument } from '../../../src/cluster/status/document.ts';
-import { buildStatus } from '../../../src/cluster/status/status.ts';
+import { buildingStatus } from '../../../src/cluster/status/status.ts';
 import { TimingChoice } from '../../../src/cluster/timing/choice.ts';
 import type { ClusterView } from '../../../src/cluster/view.ts';
 import type { RaftStatus } from '../../../src/raft/rawnode.ts';
@@ -324,7 +325,7 @@ async function statusOf(row: Case): Promise<StatusDocument> {
     }));
   const problem = (): string | null => places()[0]?.problem ?? conflicts.problem();
   function decide(): void {
-    const duty = assign(view, { marginMs: MARGIN_MS, problem: problem() }, clock.now()).vip;
+    const duty = vipDuty(view, { marginMs: MARGIN_MS, problem: problem() }, clock.now());
     const vips = placed().flatMap(({ address: each, interface: link, heldBack }) =>
       link === null || heldBack || conflicts.yielded(each) !== null
         ? []
@@ -356,17 +357,19 @@ async function statusOf(row: Case): Promise<StatusDocument> {
     eligibility: () => (row.diskProblem === undefined ? own : withProblem(row.diskProblem)),
     alarms: () => [...rivals.alarms(), ...conflicts.alarms()],
   });
-  return buildStatus({
-    kind: 'local',
-    view,
-    raft,
-    transitions: [],
-    observed: [],
-    wallNowMs: 0,
-    ageMs: 0,
-    local,
-    timing: new TimingChoice('auto').view(),
-  });
+  return atOnce(
+    buildingStatus({
+      kind: 'local',
+      view,
+      raft,
+      transitions: [],
+      observed: [],
+      wallNowMs: 0,
+      ageMs: 0,
+      local,
+      timing: new TimingChoice('auto').view(),
+    }),
+  );
 }
 
 const raft: RaftStatus = {
