@@ -2,7 +2,7 @@
  * The data behind the HTTP endpoints: a snapshot that the agent takes on request. Counters only
  * increase while the process runs. Unknown values are null and are omitted from the metrics.
  */
-import type { BgpSession } from '../cluster/status/document.ts';
+import type { BgpSession, ServicesStatus } from '../cluster/status/document.ts';
 
 export interface HttpFacts {
   /** This program's version. */
@@ -27,28 +27,7 @@ export interface HttpFacts {
   readonly awaitsFirstServer: boolean;
   readonly vips: readonly VipFacts[];
   /** Absent without pools. */
-  readonly services?: {
-    readonly atRisk?: readonly { readonly count: number }[];
-    readonly count: number;
-    readonly states: Readonly<Record<string, number>>;
-    readonly heldHere: number;
-    readonly pending?: { readonly count: number };
-    readonly lost?: { readonly count: number };
-    readonly refused?: { readonly count: number };
-
-    readonly spread?: {
-      readonly here: readonly {
-        readonly address: string;
-        readonly connections: number;
-        readonly totalConnections: number;
-      }[];
-    };
-    readonly pools: readonly {
-      readonly name: string;
-      readonly size: number;
-      readonly allocated: number;
-    }[];
-  };
+  readonly services?: ServicesStatus;
   readonly heldServiceVips?: readonly {
     readonly address: string;
     readonly pool: string;

@@ -22,9 +22,6 @@ import {
 import { type ProxySection, proxiesOf, readSections, startingWith } from './haproxy-syntax.ts';
 import { append, Expansion, note, type Place, placeOf, type Remark, refused } from './source.ts';
 
-export type { OldFrontend, OldServer } from './balancer.ts';
-export type Haproxy = OldBalancer;
-
 interface Bind extends Place {
   readonly listener: Listener | null;
 }
@@ -39,7 +36,7 @@ export function parseHaproxy(
   text: string,
   file: string,
   variables: Readonly<Record<string, string>> = {},
-): Haproxy {
+): OldBalancer {
   const sections = readSections(text, file, variables);
   const proxies = proxiesOf(sections);
   const backends = new Map(

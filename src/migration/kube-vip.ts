@@ -3,7 +3,7 @@ import { autoInterface } from '../base/interface-selector.ts';
 import { canonicalIp } from '../base/ip.ts';
 import type { Announcement } from '../cluster/spec/routing.ts';
 import type { VipSpec } from '../cluster/spec/spec.ts';
-import type { OldFrontend } from './haproxy.ts';
+import type { OldFrontend } from './balancer.ts';
 import { helmValuesOf, providerConfigMapIn } from './kubernetes/kube-vip-helm.ts';
 import { type LegacyConfig, readLegacyConfig } from './kubernetes/kube-vip-legacy.ts';
 import { limitedTo, type PoolDefaults, poolsOf } from './kubernetes/kube-vip-pools.ts';

@@ -5,6 +5,7 @@
  */
 import type { Clock, Millis, Timer } from '../base/clock.ts';
 import { describeError, OperatingError } from '../base/errors.ts';
+import type { LeaseName } from './kube-vip.ts';
 
 /** Sends a GET or PUT request for the Lease, and returns the HTTP status and the body. */
 export type AskLease = (
@@ -32,13 +33,7 @@ const CONFLICT = 409;
 const MISSING = 404;
 const ATTEMPTS = 5;
 
-export function leasePath({
-  namespace,
-  name,
-}: {
-  readonly namespace: string;
-  readonly name: string;
-}): string {
+export function leasePath({ namespace, name }: LeaseName): string {
   return `/apis/coordination.k8s.io/v1/namespaces/${encodeURIComponent(namespace)}/leases/${name}`;
 }
 

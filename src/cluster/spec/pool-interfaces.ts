@@ -1,5 +1,6 @@
 /** The spec's rules for a pool on several interfaces. */
 import { nowhere } from '../../base/interface-selector.ts';
+import type { PoolDraft } from './schema.ts';
 import type { PoolSpec } from './spec.ts';
 
 /**
@@ -7,11 +8,6 @@ import type { PoolSpec } from './spec.ts';
  * clients of a VIP being on one link.
  */
 const singleLinkFields = ['dhcp', 'shared', 'spread'] as const;
-
-interface Draft extends Partial<Record<(typeof singleLinkFields)[number], unknown>> {
-  readonly interface?: string | undefined;
-  readonly interfaces?: readonly string[] | undefined;
-}
 
 /**
  * The pool's fields for these interface selectors: `interface` for one, `interfaces` for several.
@@ -24,7 +20,7 @@ export function interfaceFields(
   return { interface: interfaces[0] ?? null };
 }
 
-export function interfaceProblems(pools: readonly Draft[] = []): string[] {
+export function interfaceProblems(pools: readonly PoolDraft[] = []): string[] {
   return pools.flatMap((pool, index) => {
     const [path, listed] = [`spec.pools[${index}]`, new Set(pool.interfaces)];
     const others = [

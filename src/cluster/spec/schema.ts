@@ -207,3 +207,4 @@ export const documentSchema = z.strictObject({
 
 export type Draft = z.output<typeof documentSchema>['spec'];
 export type FrontendDraft = Draft['frontends'][number];
+export type PoolDraft = Draft['pools'][number];

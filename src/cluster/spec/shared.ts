@@ -1,8 +1,7 @@
 /** The spec's rules for pools whose addresses another cluster serves too. */
+import type { PoolDraft } from './schema.ts';
 
-type Pool = Partial<Record<'shared' | 'dhcp' | 'announce' | 'ecmp' | 'arp', unknown>>;
-
-export function sharedProblems(pools: readonly Pool[] = []): string[] {
+export function sharedProblems(pools: readonly PoolDraft[] = []): string[] {
   return pools.flatMap(({ shared, dhcp, announce, ecmp, arp }, index) => {
     const path = `spec.pools[${index}].shared`;
     if (!shared) return [];

@@ -1,6 +1,6 @@
 /** The `config.yaml` of kube-vip up to 0.3, which had Raft and its own load balancers. */
 import { canonicalIp } from '../../base/ip.ts';
-import type { OldFrontend, OldServer } from '../haproxy.ts';
+import type { OldFrontend, OldServer } from '../balancer.ts';
 import { blocker, type Remark, refused, wholeNumber } from '../source.ts';
 import { type Field, renderedText } from './manifest.ts';
 
