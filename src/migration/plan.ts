@@ -1,7 +1,7 @@
 /** Builds a spec that does what the old tools do, with findings for what it cannot do. Pure. */
 
 import { abridged } from '../base/words.ts';
-import { defaultHealthCheck, MAX_FRONTENDS, MAX_VIPS } from '../cluster/spec/defaults.ts';
+import { MAX_FRONTENDS, MAX_VIPS, memberFrontend } from '../cluster/spec/defaults.ts';
 import type { FrontendSpec, Spec } from '../cluster/spec/spec.ts';
 import { listensOn, type OldBalancer, type OldFrontend } from './balancer.ts';
 import { frontendSpecOf } from './frontend-spec.ts';
@@ -84,8 +84,12 @@ export function planOf({
   const isAssumed = keepalived !== null && !hasBalancer;
   if (frontends.length === 0 && !hasBalancer) {
     const backendPort = kubeVip?.port ?? API_SERVER_PORT;
-    for (const port of kubeVip?.apiPorts ?? [API_SERVER_PORT])
-      frontends.push(...vips.map((vip) => apiServerAt(vip, port, backendPort, draft.names)));
+    for (const port of kubeVip?.apiPorts ?? [API_SERVER_PORT]) {
+      for (const vip of vips) {
+        const name = nameFor('kube-apiserver', draft.names);
+        frontends.push(memberFrontend({ name, vip, port }, backendPort));
+      }
+    }
   }
   const statusPorts = haproxy?.statusPorts ?? [];
   const findings =
@@ -242,26 +246,6 @@ function ordered(remarks: readonly Remark[]): readonly Remark[] {
   const distinct = new Map(remarks.map((each) => [JSON.stringify(each), each]));
   const byFile = Map.groupBy(distinct.values(), ({ file }) => file);
   return [...byFile.values()].flatMap((list) => list.toSorted((a, b) => a.line - b.line));
-}
-
-function apiServerAt(
-  vip: string,
-  port: number,
-  backendPort: number,
-  names: Set<string>,
-): FrontendSpec {
-  return {
-    name: nameFor('kube-apiserver', names),
-    vip,
-    port,
-    protocol: 'tcp',
-    dataPath: 'auto',
-    scheduler: 'round-robin',
-    prefer: 'any',
-    http: null,
-    backends: { members: { port: backendPort }, drainedMembers: [], static: [] },
-    healthCheck: defaultHealthCheck,
-  };
 }
 
 /** Turns the name of an old frontend into one that is valid in the spec and not in `names`. */

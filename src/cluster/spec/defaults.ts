@@ -1,5 +1,5 @@
 /** The spec's defaults and limits. */
-import type { HealthCheckSpec } from './spec.ts';
+import type { FrontendSpec, HealthCheckSpec } from './spec.ts';
 
 export const MAX_VIPS = 1_024;
 export const MAX_FRONTENDS = 1_024;
@@ -50,4 +50,22 @@ export function isKubernetesApi({
   readonly port: number;
 }): boolean {
   return /^kube-apiserver(-\d+)?$/.test(name) || port === KUBERNETES_PORT;
+}
+
+/** A TCP frontend with the default settings, whose backends are the members at `memberPort`. */
+export function memberFrontend(
+  at: Pick<FrontendSpec, 'name' | 'vip' | 'port'>,
+  memberPort: number,
+  check: Partial<HealthCheckSpec> = {},
+): FrontendSpec {
+  return {
+    ...at,
+    protocol: 'tcp',
+    dataPath: 'auto',
+    scheduler: 'round-robin',
+    prefer: 'any',
+    backends: { members: { port: memberPort }, drainedMembers: [], static: [] },
+    healthCheck: { ...defaultHealthCheck, ...check },
+    http: null,
+  };
 }

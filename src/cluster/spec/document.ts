@@ -6,7 +6,7 @@
 import { atOnce, mapping, type Work } from '../../base/slices.ts';
 import type { SpecDocument } from '../operations.ts';
 import { credentialsOf } from './credentials.ts';
-import { defaultHealthCheck } from './defaults.ts';
+import { memberFrontend } from './defaults.ts';
 import { formatDuration } from './duration.ts';
 import { checkOptionsOf } from './frontend-options.ts';
 import { withoutResources } from './ownership.ts';
@@ -167,36 +167,17 @@ export function defaultSpec(init: DefaultSpecInit): Spec {
   return {
     timing: 'auto',
     vips: init.vips.map((vip) => ({ ...vip, onConflict: 'defend' })),
-    frontends: init.vips.flatMap((vip, index) => {
+    frontends: init.vips.flatMap(({ address: vip }, index) => {
       const suffix = index === 0 ? '' : `-${index + 1}`;
-      const frontend = (
-        name: string,
-        port: number,
-        backendPort: number,
-        check: Pick<HealthCheckSpec, 'type' | 'port'>,
-      ) => ({
-        name: `${name}${suffix}`,
-        vip: vip.address,
-        port,
-        protocol: 'tcp' as const,
-        dataPath: 'auto' as const,
-        scheduler: 'round-robin' as const,
-        prefer: 'any' as const,
-        backends: { members: { port: backendPort }, drainedMembers: [], static: [] },
-        healthCheck: { ...defaultHealthCheck, ...check },
-        http: null,
-      });
-      return [
-        frontend('kube-apiserver', init.vipPort, init.backendPort, { type: 'https' }),
-        ...init.frontends.map(({ port, check, followsApi }) =>
-          frontend(
-            `port-${port}`,
-            port,
-            port,
-            followsApi ? { type: 'https', port: init.backendPort } : { type: check },
-          ),
+      const api = { name: `kube-apiserver${suffix}`, vip, port: init.vipPort };
+      const extras = init.frontends.map(({ port, check, followsApi }) =>
+        memberFrontend(
+          { name: `port-${port}${suffix}`, vip, port },
+          port,
+          followsApi ? { type: 'https', port: init.backendPort } : { type: check },
         ),
-      ];
+      );
+      return [memberFrontend(api, init.backendPort), ...extras];
     }),
   };
 }
