@@ -109,8 +109,6 @@ function registerChanges(member: Command, context: Context): void {
       }
       await change(context, options, {
         name,
-        draining: null,
-        force: false,
         priority:
           priority === undefined
             ? null
@@ -128,16 +126,13 @@ function registerChanges(member: Command, context: Context): void {
     .argument('<name>')
     .option('--force', 'also take down the VIPs that no other member can serve')
     .action(async (name: string, options: ForceOptions) => {
-      const force = options.force === true;
-      const nothing = { priority: null, address: null };
-      await change(context, options, { name, ...nothing, draining: true, force });
+      await change(context, options, { name, draining: true, force: options.force === true });
     });
 
   withOutput(member.command('undrain').description('let a drained member hold VIPs again'))
     .argument('<name>')
     .action(async (name: string, options: OutputOptions) => {
-      const nothing = { priority: null, address: null };
-      await change(context, options, { name, ...nothing, draining: false, force: false });
+      await change(context, options, { name, draining: false });
     });
 }
 
@@ -161,8 +156,9 @@ function registerRenumber(member: Command, context: Context): void {
 async function change(
   context: Context,
   options: OutputOptions,
-  request: MemberSetRequest,
+  wanted: Pick<MemberSetRequest, 'name'> & Partial<MemberSetRequest>,
 ): Promise<void> {
+  const request = { priority: null, address: null, draining: null, force: false, ...wanted };
   const result = await withAgent(context, options, (agent) => agent.setMember(request));
   const text = result.changed ? `${result.name} updated` : `${result.name} unchanged`;
   print(context, options, result, `${text}\n${keptVipsText(result)}`);
