@@ -9,7 +9,7 @@ export interface OperatingErrorInit {
   /** What happened and why, in one line, without a final full stop. */
   readonly message: string;
   /** What the user can do next, in one line. */
-  readonly hint?: string;
+  readonly hint?: string | undefined;
   /** Replaces `hint` where the agent runs in a pod. */
   readonly podHint?: string;
   /** Details that a caller acts on, such as the leader to which it can send the request. */

@@ -4,7 +4,7 @@
  * three hosts that join at once.
  */
 import { type Clock, type Millis, sleep } from '../../base/clock.ts';
-import { OperatingError } from '../../base/errors.ts';
+import { errorCode, OperatingError } from '../../base/errors.ts';
 import type { Operations } from '../../cluster/operations.ts';
 import type { PeerAddress } from '../../cluster/ports.ts';
 import type { TimeValidity } from '../../pki/inspect.ts';
@@ -111,7 +111,7 @@ export class Forwarder {
     try {
       return { result: await call(this.#clientTo(peer), name, args) };
     } catch (theirs) {
-      const again = isNotLeader(theirs) || isUnreachable(theirs);
+      const again = isNotLeader(theirs) || errorCode(theirs) === 'peer-unreachable';
       if (!again) throw theirs;
       return null;
     }
@@ -147,10 +147,6 @@ function unknownPeer(id: string): OperatingError {
 
 function isNotLeader(error: unknown): error is OperatingError {
   return error instanceof OperatingError && error.code === 'not-leader';
-}
-
-function isUnreachable(error: unknown): boolean {
-  return error instanceof OperatingError && error.code === 'peer-unreachable';
 }
 
 function leaderOf(error: OperatingError): string | null {

@@ -134,9 +134,5 @@ function notPermitted({ nodeId, voterNames }: Caller, role: Role, access: Access
 }
 
 function denied(message: string, hint?: string): OperatingError {
-  return new OperatingError({
-    code: 'permission-denied',
-    message,
-    ...(hint === undefined ? {} : { hint }),
-  });
+  return new OperatingError({ code: 'permission-denied', message, hint });
 }

@@ -104,7 +104,7 @@ export class PeerLink {
 
   /** Sends the message, or drops it if it cannot be sent now. Never waits. */
   send(message: Message): void {
-    if (message.type === 'snapshot') this.#sendSnapshot(message);
+    if (message.type === 'snapshot') this.#snapshots.send(message);
     else if (message.type === 'append') this.#sendLog(encodeOpen(message, this.#log));
     else this.#sendControl(encodeOpen(message, this.#control), message.term > 0);
   }
@@ -152,10 +152,6 @@ export class PeerLink {
     // If the append was dropped, tell the Raft core. It then finds out where the peer's log ends,
     // instead of sending further entries that the peer would reject.
     if (!this.#count('log', bytes, MAX_MESSAGE_BYTES, this.#log)) this.#options.onUnreachable();
-  }
-
-  #sendSnapshot(message: InstallSnapshot): void {
-    this.#snapshots.send(message);
   }
 
   #count(
