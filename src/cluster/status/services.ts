@@ -95,8 +95,8 @@ export function servicesStatus(facts: Facts): ServicesStatus | undefined {
       ...(pool.onQuorumLoss && { onQuorumLoss: pool.onQuorumLoss }),
     })),
     ...(facts.allServices === true && { addressPools: resourcesOf(spec).pools }),
-    holders: [...tally([...served, ...dropped].map(({ holding }) => holding.holder ?? ''))]
-      .map(([name, vips]) => ({ name, vips }))
+    holders: [...Map.groupBy([...served, ...dropped], ({ holding }) => holding.holder ?? '')]
+      .map(([name, { length }]) => ({ name, vips: length }))
       .sort((a, b) => b.vips - a.vips || (a.name < b.name ? -1 : 1)),
     problems: problems.filter(({ subject }) => !assigning.has(subject)).slice(0, limit),
     impaired: members.flatMap(({ id, name }) => {
@@ -191,12 +191,6 @@ function risks(
 
 function labelOf({ address, services }: Pick<ServiceVipStatus, 'address' | 'services'>): string {
   return `${address} (${abridged(services)})`;
-}
-
-function tally(keys: readonly string[]): ReadonlyMap<string, number> {
-  const counts = new Map<string, number>();
-  for (const key of keys) counts.set(key, (counts.get(key) ?? 0) + 1);
-  return counts;
 }
 
 const unserved = [
