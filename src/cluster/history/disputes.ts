@@ -12,9 +12,9 @@
  * See rules H8 and H9 in docs/design/rollback.md. Pure.
  */
 import type { Millis } from '../../base/clock.ts';
-import type { NodeId } from '../../raft/types.ts';
+import type { NodeId, Role } from '../../raft/types.ts';
 import { votes } from '../state/roles.ts';
-import type { ClusterView } from '../view.ts';
+import type { ClusterState } from '../state/state.ts';
 
 /**
  * A dispute ends if no notice has arrived for this long. This member reports its log to the leader
@@ -30,7 +30,13 @@ export interface Claim {
 }
 
 /** A part of the member's `ClusterView`. */
-type Receiver = Pick<ClusterView, 'state' | 'role' | 'leader' | 'quorum' | 'atMs'>;
+interface Receiver {
+  readonly state: ClusterState;
+  readonly role: Role;
+  readonly leader: NodeId | null;
+  readonly quorum: boolean;
+  readonly atMs: Millis;
+}
 
 interface Dispute {
   readonly lastAt: Millis;

@@ -1,11 +1,23 @@
 /** The spec's rules for addresses from DHCP. */
 import { ipFamily } from '../../base/ip.ts';
-import type { SoundParts } from './contradictions.ts';
 
 export const clientIdPattern = /^[a-zA-Z0-9][a-zA-Z0-9.:_-]{1,63}$/;
 export const clientIdRule = 'a MAC address, or 2 to 64 letters, digits, dots, colons and dashes';
 
-export function dhcpProblems({ vips, pools = [] }: SoundParts): string[] {
+interface DhcpParts {
+  readonly vips: readonly ({
+    readonly address: string;
+    readonly announce?: string | undefined;
+    readonly dhcp?: { readonly clientId: string } | undefined;
+  } | null)[];
+  readonly pools?: readonly {
+    readonly addresses: readonly string[];
+    readonly announce?: string | undefined;
+    readonly dhcp?: boolean | undefined;
+  }[];
+}
+
+export function dhcpProblems({ vips, pools = [] }: DhcpParts): string[] {
   const problems: string[] = [];
   const clientIds = new Set<string>();
   for (const [index, vip] of vips.entries()) {
