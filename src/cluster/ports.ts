@@ -86,8 +86,6 @@ export interface SignRequest {
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly name: string;
-  /** `host:port` of the node's gRPC listener. */
-  readonly address: string;
   /**
    * Set if the certificate is for a joining host. The signing member then also vouches that this
    * key was admitted with this role.

@@ -187,7 +187,6 @@ export async function writeKeys(
     clusterId: cluster.id,
     nodeId: node.id,
     name: node.name,
-    address: advertise,
   });
   writePki(deps.paths.pki, { caCertificate: ca.certificate, caKey: ca.key, certificate, key });
   const [leaf] = parseCertificates(certificate) ?? [];

@@ -58,8 +58,8 @@ export async function signCertificate(
       hint: 'a node with a new key must rejoin: `holdfast reset`, then `holdfast join`',
     });
   }
-  const { id: nodeId, name, address } = member;
-  const certificate = await signer.sign({ csr: request.csr, clusterId, nodeId, name, address });
+  const { id: nodeId, name } = member;
+  const certificate = await signer.sign({ csr: request.csr, clusterId, nodeId, name });
   return { certificate };
 }
 

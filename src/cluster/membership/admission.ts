@@ -115,7 +115,6 @@ async function answer(
     clusterId,
     nodeId: member.id,
     name: member.name,
-    address: member.address,
     admits: member,
   });
   return {

@@ -107,7 +107,7 @@ export class Credentials {
     const { id: nodeId, name } = config.node;
     if (ca.key === null) return (await leader().signCertificate({ nodeId, csr })).certificate;
     checkCaTime(ca.authorities, clock.wallNow());
-    const request = { csr, nodeId, name, clusterId: config.cluster.id, address: config.advertise };
+    const request = { csr, nodeId, name, clusterId: config.cluster.id };
     return certificateSigner(ca, clock, undefined, this.#issuer.call).sign(request);
   }
 

@@ -49,7 +49,6 @@ async function admitted(
     clusterId: 'c',
     nodeId: id,
     name: id,
-    address: '',
     admits: { publicKeyHash, joinsAs },
   });
   const endorsement = endorsementOf(new X509Certificate(certificate));

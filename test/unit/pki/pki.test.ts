@@ -125,7 +125,7 @@ test('a signer signs for the key in the request and for no name in it', async ()
   );
 
   const certificate = parse(
-    await signer.sign({ csr, clusterId: 'c', nodeId: 'n', name: 'a, O=b+"c', address: 'h:1' }),
+    await signer.sign({ csr, clusterId: 'c', nodeId: 'n', name: 'a, O=b+"c' }),
   );
 
   const node = defined(inspectNodeCertificate(certificate), 'node certificate');

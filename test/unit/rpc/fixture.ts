@@ -107,7 +107,7 @@ export class TestCluster {
       checkClock: () => undefined,
     });
     const admits = { publicKeyHash: peerOf(material, '').publicKeyHash, joinsAs: 'voter' } as const;
-    const request = { csr, clusterId, nodeId, name: nodeId, address: '', admits };
+    const request = { csr, clusterId, nodeId, name: nodeId, admits };
     return { ...material, certificate: await signer.sign(request) };
   }
 
