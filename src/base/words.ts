@@ -39,3 +39,8 @@ export function abridged(names: readonly string[], shown = 3): string {
 export function printable(text: string, maxChars: number): string {
   return text.slice(0, maxChars).replaceAll(/\p{Cc}/gu, ' ');
 }
+
+/** Single-quotes text for a shell. */
+export function quoted(text: string): string {
+  return `'${text.replaceAll("'", "'\\''")}'`;
+}

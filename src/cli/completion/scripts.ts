@@ -2,17 +2,14 @@
  * Shell completion scripts. Each scans the typed words to find the command, then offers
  * subcommands, options, option values or files.
  */
+
+import { quoted } from '../../base/words.ts';
 import type { CommandWords, OptionWords } from './words.ts';
 
 export const scripts = { bash, zsh, fish } as const;
 export type Shell = keyof typeof scripts;
 
 type Words = readonly CommandWords[];
-
-/** Single-quotes text for a shell. */
-function quoted(text: string): string {
-  return `'${text.replaceAll("'", "'\\''")}'`;
-}
 
 function flagsOf({ short, long }: OptionWords): readonly string[] {
   return short === null ? [long] : [short, long];

@@ -2,6 +2,8 @@
  * Warns if a saved firewall ruleset contains Holdfast's nftables tables, because loading the file
  * would restore outdated copies of them. Pure.
  */
+
+import { quoted } from '../../base/words.ts';
 import type { SavedTables } from '../../linux/host/firewall-files.ts';
 import { type Check, warn } from './check.ts';
 
@@ -26,6 +28,6 @@ export function savedFirewall({ file, tables }: SavedTables): Check {
  * such a file, a table ends at the first closing brace that begins a line.
  */
 function removalCommand(file: string, tables: readonly string[]): string {
-  const quoted = /^[\w./-]+$/.test(file) ? file : `'${file.replaceAll("'", "'\\''")}'`;
-  return `sed -E -i '/^table [a-z]+ (${tables.join('|')}) [{]/,/^[}]/d' ${quoted}`;
+  const word = /^[\w./-]+$/.test(file) ? file : quoted(file);
+  return `sed -E -i '/^table [a-z]+ (${tables.join('|')}) [{]/,/^[}]/d' ${word}`;
 }

@@ -1,7 +1,7 @@
 /** What must be true of a plan before it is printed or run. */
 import { basename } from 'node:path';
 import { OperatingError } from '../../base/errors.ts';
-import { count } from '../../base/words.ts';
+import { count, quoted } from '../../base/words.ts';
 import { specToDocument } from '../../cluster/spec/document.ts';
 import { parseSpecDocument } from '../../cluster/spec/parse.ts';
 import { vipProblem } from '../../cluster/spec/vip-address.ts';
@@ -55,7 +55,7 @@ function idOf({ file, line }: Remark): string {
 export function acceptFlag(remarks: readonly Remark[]): string | null {
   const ids = [...new Set(remarks.filter(({ blocking }) => blocking).map(idOf))].join(',');
   if (ids === '') return null;
-  return `--accept ${/^[\w.:,-]+$/.test(ids) ? ids : `'${ids.replaceAll("'", `'\\''`)}'`}`;
+  return `--accept ${/^[\w.:,-]+$/.test(ids) ? ids : quoted(ids)}`;
 }
 
 /** @throws OperatingError `migration-blocked` */

@@ -1,6 +1,7 @@
 /** The default commands that stop, start and disable the old tool. */
 import { basename, dirname, join } from 'node:path';
 import { OperatingError } from '../../base/errors.ts';
+import { quoted } from '../../base/words.ts';
 import type { MigrationRecord } from '../record.ts';
 
 export type OldFiles = MigrationRecord['files'];
@@ -54,8 +55,4 @@ function manifestIn(file: string, flag: string): string {
     message: `${file} is not a static pod manifest, so Holdfast cannot tell how kube-vip is run`,
     hint: `give the command with ${flag}, such as \`kubectl -n kube-system …\``,
   });
-}
-
-function quoted(path: string): string {
-  return `'${path.replaceAll("'", `'\\''`)}'`;
 }
