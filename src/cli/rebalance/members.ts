@@ -66,25 +66,19 @@ export class Members {
     try {
       return await this.#agent.rebalance(request);
     } catch (error) {
-      const why = reasonOf(error);
-      if (why === null || isHere) throw error;
+      if (isHere || !isUnanswered(error)) throw error;
       this.#unresponsive.add(member);
-      this.#warn(`${member} ${why}`);
+      this.#warn(
+        `${member} does not answer, so its connections stay as they are: see \`holdfast status\` there`,
+      );
       return [];
     }
   }
 }
 
-/** Why a member cannot report; null for an unrelated error. */
-function reasonOf(error: unknown): string | null {
-  switch (errorCode(error)) {
-    case 'peer-unreachable':
-    case 'outcome-unknown':
-    case 'timeout':
-      return 'does not answer, so its connections stay as they are: see `holdfast status` there';
-    default:
-      return null;
-  }
+function isUnanswered(error: unknown): boolean {
+  const code = errorCode(error);
+  return code === 'peer-unreachable' || code === 'outcome-unknown' || code === 'timeout';
 }
 
 function sumOf(

@@ -53,7 +53,7 @@ export interface Spread {
 
 export async function spread(deps: SpreadDeps, plan: SpreadPlan): Promise<Spread> {
   const { clock, members, status, printLine } = deps;
-  const { frontend, dryRun } = plan;
+  const { frontend } = plan;
   let ended = 0;
   let roundsWithoutProgress = 0;
   for (let pass = 1; ; pass++) {
@@ -63,7 +63,7 @@ export async function spread(deps: SpreadDeps, plan: SpreadPlan): Promise<Spread
     const counts = await members.count(frontend, names);
     const servers = sharesOf(found ?? { backends: [] }, counts, plan.isWeighted);
     const isEven = areEven(servers);
-    const reason = isEven ? null : reasonToEnd({ dryRun, pass, roundsWithoutProgress });
+    const reason = isEven ? null : reasonToEnd(plan, pass, roundsWithoutProgress);
     if (isEven || reason !== null) return { frontend, isEven, reason, ended, servers };
     printLine(
       `${frontend}: ${servers.map((each) => `${each.server} ${each.connections}`).join(', ')}`,
@@ -76,13 +76,11 @@ export async function spread(deps: SpreadDeps, plan: SpreadPlan): Promise<Spread
   }
 }
 
-interface BackendLoad {
-  readonly dryRun: boolean;
-  readonly pass: number;
-  readonly roundsWithoutProgress: number;
-}
-
-function reasonToEnd({ dryRun, pass, roundsWithoutProgress }: BackendLoad): string | null {
+function reasonToEnd(
+  { dryRun }: SpreadPlan,
+  pass: number,
+  roundsWithoutProgress: number,
+): string | null {
   if (dryRun) return 'nothing was closed: this was a dry run';
   if (roundsWithoutProgress >= MAX_ROUNDS_WITHOUT_PROGRESS)
     return 'no connection is idle now: try again at a quieter time';

@@ -47,8 +47,6 @@ import { requireAccepted } from './review.ts';
 import { giveBack } from './rollback.ts';
 import { joined, without } from './spec-edits.ts';
 
-export { without };
-
 /**
  * How long to wait until each new frontend has a backend that passes its health check. Clients
  * already use the new frontends during this wait.
