@@ -11,6 +11,7 @@ import * as z from 'zod';
 import { writeAtomically } from '../base/atomic-file.ts';
 import { errorCode, OperatingError } from '../base/errors.ts';
 import { ipFamily } from '../base/ip.ts';
+import { serial } from '../base/serial.ts';
 import { DEFAULT_GRPC_PORT, parseEndpoint } from './endpoint.ts';
 import type { Paths } from './paths.ts';
 
@@ -45,7 +46,7 @@ export function overridesFile({ dataDir }: Pick<Paths, 'dataDir'>): MapFile<Addr
 }
 
 function mapFile<T>(path: string, value: z.ZodType<T>): MapFile<T> {
-  let lastWrite: Promise<void> = Promise.resolve();
+  const inTurn = serial();
   return {
     path,
     read() {
@@ -58,11 +59,7 @@ function mapFile<T>(path: string, value: z.ZodType<T>): MapFile<T> {
         throw new OperatingError({ code: 'file-unreadable', message, hint: 'delete it', cause });
       }
     },
-    write(entries) {
-      const write = (): Promise<void> => replaceFile(path, entries);
-      lastWrite = lastWrite.then(write, write);
-      return lastWrite;
-    },
+    write: (entries) => inTurn(() => replaceFile(path, entries)),
   };
 }
 
