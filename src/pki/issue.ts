@@ -21,8 +21,6 @@ import { caScope, endorse, endorsementOf, endorsementScheme } from './endorsemen
 import { isIdentifier, nodeUri, publicKeyHash } from './inspect.ts';
 import { backdateMs, CA_LIFE_MS, NODE_LIFE_MS } from './validity.ts';
 
-export { backdateMs, CA_LIFE_MS, NODE_LIFE_MS };
-
 /**
  * The size limit for a certificate request. With the longest endorsement chain, a request is about
  * 6 KB.

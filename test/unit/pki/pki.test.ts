@@ -36,15 +36,14 @@ import {
   timeValidity,
 } from '../../../src/pki/inspect.ts';
 import {
-  backdateMs,
   createCa,
   createKey,
   createRequest,
   issueNodeCertificate,
   type KeyedCertificate,
-  NODE_LIFE_MS,
   requestKeyHash,
 } from '../../../src/pki/issue.ts';
+import { backdateMs, NODE_LIFE_MS } from '../../../src/pki/validity.ts';
 
 const wallNowMs = Date.parse('2026-03-01T12:00:00Z');
 const ca = await createCa({ clusterName: 'prod', wallNowMs });
