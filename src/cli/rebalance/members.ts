@@ -68,9 +68,8 @@ export class Members {
     } catch (error) {
       if (isHere || !isUnanswered(error)) throw error;
       this.#unresponsive.add(member);
-      this.#warn(
-        `${member} does not answer, so its connections stay as they are: see \`holdfast status\` there`,
-      );
+      const hint = 'see `holdfast status` there';
+      this.#warn(`${member} does not answer, so its connections stay as they are: ${hint}`);
       return [];
     }
   }
