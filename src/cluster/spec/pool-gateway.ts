@@ -5,7 +5,6 @@
 import { nowhere } from '../../base/interface-selector.ts';
 import { canonicalIp, type IpFamily, ipFamily, isLinkLocal6 } from '../../base/ip.ts';
 import { firstAddresses, poolContains } from './pools.ts';
-import type { PoolDraft } from './schema.ts';
 import type { PoolSpec } from './spec.ts';
 import { reservedInSubnet, type Subnets, vipProblem } from './vip-address.ts';
 
@@ -82,7 +81,16 @@ export function gatewaySlots(pools: readonly PoolSpec[] = []): ReadonlyMap<strin
   return slots;
 }
 
-export function gatewayProblems(pools: readonly PoolDraft[] = []): string[] {
+interface Draft {
+  readonly addresses: readonly string[];
+  readonly gateway?: readonly string[] | undefined;
+  readonly interface?: string | undefined;
+  readonly interfaces?: readonly string[] | undefined;
+  readonly announce?: string | undefined;
+  readonly dhcp?: boolean | undefined;
+}
+
+export function gatewayProblems(pools: readonly Draft[] = []): string[] {
   return pools.flatMap((pool, index) => {
     const gateways = gatewaysOf(pool);
     if (gateways.length === 0) return [];
@@ -101,10 +109,7 @@ export function gatewayProblems(pools: readonly PoolDraft[] = []): string[] {
   });
 }
 
-function addressProblem(
-  pool: PoolDraft,
-  { family, address, prefixLength }: Gateway,
-): string | null {
+function addressProblem(pool: Draft, { family, address, prefixLength }: Gateway): string | null {
   if (poolContains(pool, address)) return `${address} is one of the pool's addresses; leave it out`;
   const isUsed = pool.dhcp
     ? family === 4
