@@ -101,7 +101,7 @@ export function certificateSigner(
           hint: 'transfer the leadership to a voter that has it',
         });
       }
-      const { admits, nodeId: id, clusterId } = request;
+      const { admits, ...subject } = request;
       // An endorsement is this member's signed statement that it admitted the new member. A member
       // that was offline during the join does not know the new member's key. If the new member has
       // become leader, the endorsement lets that member accept it. A speaker never leads, so it
@@ -113,16 +113,13 @@ export function certificateSigner(
             member &&
             endorse(
               member.endorser,
-              clusterId,
-              { id, publicKeyHash: admits.publicKeyHash },
+              subject.clusterId,
+              { id: subject.nodeId, publicKeyHash: admits.publicKeyHash },
               admits.joinsAs === 'voter',
             );
       return issuer('issueNodeCertificate', {
+        ...subject,
         ca: { certificate: ca.certificate, key: ca.key },
-        csr: request.csr,
-        clusterId: request.clusterId,
-        nodeId: request.nodeId,
-        name: request.name,
         endorsement,
         wallNowMs: clock.wallNow(),
       });
