@@ -1,6 +1,6 @@
 /** The operations behind `holdfast kubernetes`. */
 
-import type { AvoidanceOperations, Kubelet, MemberKubelet } from './avoidance.ts';
+import type { AvoidanceOperations, MemberKubelet } from './avoidance.ts';
 import type { CiliumReport } from './cilium-report.ts';
 import type { Discovery, KubernetesSettings } from './state/kubernetes.ts';
 
@@ -44,8 +44,6 @@ export interface ServiceProblem {
   readonly reason: string;
   readonly message: string;
 }
-
-export type { Kubelet };
 
 export interface DeadNodeReport {
   readonly name: string;

@@ -10,6 +10,7 @@ import { hostOf } from '../../cluster/assign.ts';
 import type {
   AvoidNodesReply,
   AvoidNodesRequest,
+  Kubelet,
   SharedEndpoints,
   ShareEndpointsReply,
 } from '../../cluster/avoidance.ts';
@@ -17,7 +18,6 @@ import { closedPortsText } from '../../cluster/findings/service-texts.ts';
 import type {
   BgpPasswordRequest,
   ConnectKubernetesRequest,
-  Kubelet,
   KubernetesOperations,
   KubernetesStatus,
   KubernetesTokenRequest,
