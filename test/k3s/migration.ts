@@ -27,6 +27,9 @@ function kubeVipManifest(address: string): string {
     vip_subnet: '32',
     vip_arp: 'true',
     vip_leaderelection: 'true',
+    // The defaults are too short for a busy machine, on which kube-vip would lose its Lease.
+    vip_leaseduration: '15',
+    vip_renewdeadline: '10',
     cp_enable: 'true',
     cp_namespace: 'kube-system',
   };
@@ -137,6 +140,7 @@ export async function migrateBoth(cluster: K3sCluster): Promise<string> {
   const kinds = 'ipaddresspools.metallb.io,l2advertisements.metallb.io';
   await first.write('/root/metallb.yaml', await cluster.kubectl(`get -A -o yaml ${kinds}`));
   await first.sh(`holdfast migrate run --metallb /root/metallb.yaml ${asAdmin}`);
+  await first.sh('holdfast kubernetes connect');
   const figures = await restartAll(cluster, /kube-vip|pod\/(speaker|controller)-/);
   assertNeverTwo(await observer.report(lab.vip));
 

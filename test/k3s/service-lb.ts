@@ -49,7 +49,8 @@ export async function replaceServiceLb(cluster: K3sCluster): Promise<string> {
 }
 
 export async function serveBothFamilies(cluster: K3sCluster): Promise<string> {
-  await cluster.first.sh(`${connect} --class-only; holdfast pool add six fd77::200-fd77::220`);
+  await cluster.first.sh(`${connect} --class-only --yes
+    holdfast pool add six fd77::200-fd77::220`);
   const spec = {
     type: 'LoadBalancer',
     loadBalancerClass: 'holdfast',
