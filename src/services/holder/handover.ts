@@ -46,6 +46,8 @@ import { type FormerEvent, type FormerState, nextFormerState } from './silent-st
 const PROBE_EVERY_MS: Millis = 500;
 /** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
+/** By then, each client that has sent during the grace has retransmitted after the grace. */
+const OUTLASTED_MS: Millis = 12_000;
 /** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 /**
@@ -499,7 +501,9 @@ export class ConnectionHandover {
 
   #hasHappened(event: FormerEvent, id: NodeId, table: LinkMembers): boolean {
     const silence = table.silenceOf(id);
-    if (event === 'suspect') return silence?.isSuspect() === true;
+    const hasOutlasted = silence?.hasLastedAlone(OUTLASTED_MS) === true;
+    if (event === 'outlasted') return hasOutlasted;
+    if (event === 'suspect') return silence?.isSuspect() === true && !hasOutlasted;
     if (event === 'down') return silence?.mayHaveRebooted() === true;
     if (event === 'lost') return silence?.isLost() === true;
     if (event === 'expired') return silence?.hasLastedAlone(ABANDON_AFTER_MS) === true;

@@ -63,16 +63,18 @@ type AdopterState = 'adopted' | 'owner-doubted' | 'owner-lost';
  * - `booting`: it answers again, and both its agent's port and its kubelet's refuse. A released
  *   host's agent may have been stopped before a pause, so that port alone would not show a reboot.
  * - `running`: it answers again, and one of those ports does not refuse.
+ * - `outlasted`: it has been gone for so long that its waiting clients have been reset.
  * - `expired`: it has been silent for about as long as Kubernetes waits for a node.
  * - `hung`: it has hung for that long, and is the only voter, so no leader can end its handover.
  */
-export type FormerEvent = 'suspect' | 'down' | 'lost' | 'expired' | 'hung' | ReturnEvent;
+export type FormerEvent = 'suspect' | 'down' | 'lost' | WaitEvent | ReturnEvent;
+type WaitEvent = 'outlasted' | 'expired' | 'hung';
 type ReturnEvent = 'resumed' | 'rebooted' | 'booting' | 'running';
 
 // biome-ignore format: a table
 const FORMER: Transitions<FormerState, FormerEvent> = {
-  released:        { suspect: 'away' },
-  away:            { expired: 'abandoned', booting: 'abandoned', running: 'released' },
+  released:        { expired: 'abandoned', suspect: 'away' },
+  away:            { outlasted: 'released', booting: 'abandoned', running: 'released' },
   failed:          { down: 'doubted' },
   doubted:         { lost: 'abandoned', rebooted: 'abandoned', resumed: 'failed' },
   abandoned:       {},

@@ -172,6 +172,17 @@ test('a drained holder', async (t) => {
   await t.test('but not through a reboot', () => assertReset(clients));
 });
 
+test('a drained holder reboots quickly, and its clients are reset', async (t) => {
+  const host = await arrange();
+  const clients = await hold(t);
+  await lab.host('n1').must(['member', 'drain', host.name]);
+  t.after(() => lab.host('n1').must(['member', 'undrain', host.name]));
+  await untilMoved();
+  await reset(t, host, QUICK_OFF_MS);
+  await t.test('while only its kernel runs', () => assertReset(clients));
+  await bootWithoutPods(host);
+});
+
 test('a holder hangs while its kernel answers', async (t) => {
   const host = await arrange();
   const clients = await hold(t);

@@ -195,6 +195,17 @@ for (const silentMs of [3_500, PAUSE_MS, 8_000]) {
   });
 }
 
+test('a drained host without an agent or a kubelet is used again after a long pause', async () => {
+  const { segment, cluster, first, second, resets } = await begin();
+  cluster.move(vip, second);
+  await segment.run(2_000);
+  cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
+  await segment.run(20_000);
+  first.isPlugged = true;
+  await segment.run(5_000);
+  assert.ok(!resets());
+});
+
 for (const [without, hasAgent, kubelet] of [
   ['an agent', false, 'accepts'],
   ["an agent, and with its kubelet's port blocked", false, 'silent'],
