@@ -46,7 +46,8 @@ async function standstill(fromMs: number, toMs: number): Promise<number> {
   // The watch checks at whole seconds of its clock.
   const clock = delays.watch(systemClock(() => performance.now() - begun));
   const longestDelay = () => delays.longest();
-  const watch = watchLoop({ clock, log, spareMs: () => 300, longestDelay });
+  // A shorter stall, which a busy machine can cause by itself, is then not reported first.
+  const watch = watchLoop({ clock, log, spareMs: () => 400, longestDelay });
   const standStill = (): void => {
     // A busy machine may have let it begin late.
     const end = Math.max(begun + toMs, performance.now() + toMs - fromMs);
