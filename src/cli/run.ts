@@ -82,7 +82,7 @@ async function assemble(
   program
     .description('A virtual IP (VIP) and load balancer for bare-metal Kubernetes.')
     .exitOverride()
-    .hook('preAction', (_, command) => requirePlatform(command))
+    .hook('preAction', (_, command) => requirePlatform(command, context.terminal))
     .configureOutput({
       writeOut: (text) => context.terminal.out(text),
       writeErr: (text) => context.terminal.err(text),

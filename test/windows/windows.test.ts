@@ -89,8 +89,7 @@ test('migrate plan reads keepalived.conf', async () => {
 });
 
 test('other commands say that they need Linux', async () => {
-  const catchVip = 'local join 127.0.0.1 --ca-hash none --catch-vip';
-  for (const line of ['agent', 'status', 'migrate run', catchVip]) {
+  for (const line of ['agent', 'status', 'migrate run']) {
     const { code, stderr } = await wine.holdfast(...line.split(' '));
     assert.match(stderr, /^holdfast: .* needs Linux.*\n$/);
     assert.equal(code, 1);

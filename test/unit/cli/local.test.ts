@@ -4,7 +4,9 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { Command } from 'commander';
 import { OperatingError } from '../../../src/base/errors.ts';
+import { requirePlatform } from '../../../src/cli/platform.ts';
 import type { CreateTokenRequest } from '../../../src/cluster/operations.ts';
 import { localPathsFor } from '../../../src/config/paths.ts';
 import { readSettings } from '../../../src/local-proxy/settings.ts';
@@ -50,6 +52,21 @@ for (const { what, hash = caHash, args, status, says } of [
     assert.deepEqual(readdirSync(dir), []);
   });
 }
+
+test('the printed join command also works where the VIP cannot be caught', (t) => {
+  const join = new Command('holdfast').command('local').command('join');
+  join.setOptionValue('catchVip', true);
+  const warnings: string[] = [];
+  const { mock } = t.mock.property(process, 'platform', 'win32');
+  try {
+    requirePlatform(join, { err: (text) => void warnings.push(text) });
+  } finally {
+    mock.restore();
+  }
+
+  assert.equal(join.getOptionValue('catchVip'), false);
+  assert.match(warnings.join(), /^warning: .*--catch-vip.*127\.0\.0\.1/);
+});
 
 test('status, run and leave say what is missing', async (t) => {
   const dir = ['--data-dir', folder(t)];
