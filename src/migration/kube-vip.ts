@@ -11,6 +11,7 @@ import { type Mode, modeOf } from './kubernetes/kube-vip-routing.ts';
 import {
   defaultClass,
   dutiesOf,
+  isTrue,
   kubeVipContainer,
   Settings,
 } from './kubernetes/kube-vip-settings.ts';
@@ -255,7 +256,8 @@ function servicesOf(
 /** kube-vip reads `enableUPNP` before 1.0, and `enable_upnp` since. */
 function usesUpnp(settings: Settings, remarks: Remark[]): boolean {
   const isOn = settings.isOn('enable_upnp');
-  if (/^v?[1-9]/.test(settings.tag) || !settings.isOn('enableUPNP')) return isOn;
+  // kube-vip refuses no value of `enableUPNP`: whatever is not true means off.
+  if (/^v?[1-9]/.test(settings.tag) || !isTrue(settings.get('enableUPNP').text)) return isOn;
   const why =
     'before 0.8.4, kube-vip forwards the ports of all Services; ' +
     'annotate those that need it with holdfast/upnp=true';

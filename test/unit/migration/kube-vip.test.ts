@@ -340,6 +340,15 @@ test('enableUPNP counts in the versions of kube-vip that read it', () => {
   assert.deepEqual(outcome(':v1.0.0'), [undefined, 'unused: kube-vip does not read this variable']);
 });
 
+test('an enableUPNP that is neither true nor false is off, as in kube-vip', () => {
+  const text = servicesOnly.replace('enable_upnp', 'enableUPNP');
+  const { spec } = plan(text.replace(/(?<=enableUPNP.*?)true/s, 'enabled'));
+  assert.deepEqual(
+    spec.pools?.map(({ upnp }) => upnp),
+    plan(text).spec.pools?.map(() => undefined),
+  );
+});
+
 test('a repeated peer counts once, unless its settings differ', () => {
   const twice = (as: string): Plan =>
     plan(
