@@ -1,7 +1,7 @@
 /** What `kubernetes connect` learns about a cluster first: its Nodes, and other load balancers. */
 
 import { readFile } from 'node:fs/promises';
-import type { KubernetesObject, V1Node } from '@kubernetes/client-node';
+import type { KubernetesObject, V1Node, V1Service } from '@kubernetes/client-node';
 import { manualPath } from '../../base/manual.ts';
 import { abridged, count } from '../../base/words.ts';
 import { hostOf } from '../../cluster/assign.ts';
@@ -47,14 +47,15 @@ export function surveyCluster(kubeconfig: string): Promise<Survey> {
 /**
  * Servers that run with `--disable-agent` have no Nodes, whose arguments would show ServiceLB. But
  * ServiceLB creates a ServiceAccount when it starts. That stays after ServiceLB is disabled, so it
- * does not count if this host is a server whose generated settings have ServiceLB off.
+ * does not count if this host is a server whose generated settings have ServiceLB off, or if
+ * ServiceLB ignores the Services that it would serve.
  */
 async function agentlessServiceLb(api: Api): Promise<Competitor[]> {
   for (const name of ['k3s', 'rke2']) {
     const path = `/var/lib/rancher/${name}/server/etc/cloud-config.yaml`;
     if ((await readFile(path, 'utf8').catch(() => '')).includes('"lbEnabled":false')) return [];
   }
-  return listIfAllowed(api, {
+  const accounts = await listIfAllowed(api, {
     path: '/api/v1/serviceaccounts',
     query: { fieldSelector: 'metadata.name=svclb' },
     summarize: ({ metadata }: KubernetesObject) => ({
@@ -62,6 +63,20 @@ async function agentlessServiceLb(api: Api): Promise<Competitor[]> {
       evidence: `the ServiceAccount ${metadata?.namespace}/svclb; delete it if ServiceLB is off`,
     }),
   });
+  return accounts.length === 0 || (await ignoresServices(api)) ? [] : accounts;
+}
+
+/** A running ServiceLB has a DaemonSet for each LoadBalancer Service without a class. */
+async function ignoresServices(api: Api): Promise<boolean> {
+  const wanted = await listIfAllowed(api, {
+    path: '/api/v1/services',
+    summarize: ({ spec }: V1Service) => spec?.type === 'LoadBalancer' && !spec.loadBalancerClass,
+  });
+  const served = await listIfAllowed(api, {
+    path: '/apis/apps/v1/daemonsets',
+    summarize: ({ metadata }: KubernetesObject) => metadata?.name?.startsWith('svclb-'),
+  });
+  return wanted.includes(true) && !served.includes(true);
 }
 
 /**
