@@ -4,6 +4,9 @@ import { until } from '../lab/harness/clock.ts';
 import { block, type K3sCluster, recipe } from './cluster.ts';
 import { linesFor } from './installation.ts';
 
+/** The pods of k3s's Helm jobs have ended, and so are never ready. */
+const podsAreReady = 'wait --for=condition=Ready pods -A --field-selector status.phase!=Succeeded';
+
 export async function checkWithStoppedAgent(cluster: K3sCluster): Promise<string> {
   const { first, worker } = cluster;
   const policy = `--overrides '{"spec":{"externalTrafficPolicy":"Local"}}'`;
@@ -24,7 +27,7 @@ export async function checkWithStoppedAgent(cluster: K3sCluster): Promise<string
   } finally {
     await worker.sh('systemctl start k3s-agent');
     await cluster.kubectl('delete service local');
-    await cluster.untilKubectl('wait --for=condition=Ready pods --all --all-namespaces');
+    await cluster.untilKubectl(podsAreReady);
   }
 }
 
@@ -46,7 +49,7 @@ export async function startWithoutVip(cluster: K3sCluster): Promise<undefined> {
     for (const server of servers) await server.sh('systemctl start holdfast');
   }
   await cluster.untilHealthy();
-  await cluster.untilKubectl('wait --for=condition=Ready pods --all --all-namespaces');
+  await cluster.untilKubectl(podsAreReady);
 }
 
 /** Removes the first server as the recipe says. Holdfast's CA key stays until a reset. */
