@@ -65,9 +65,9 @@ export class RecentVips {
   /** By VIP, when it was last known to be the cluster's. */
   readonly #notedAt = new Map<string, Moment & { readonly isObserved?: boolean }>();
   #timer: Timer | null = null;
-  /** When the pending save was scheduled, by the wall clock. */
-  #scheduledWallMs: Millis = 0;
-  /** When {@link confirmed} found the wall clock far past the pending save. */
+  /** When the file was last written, by the wall clock. */
+  #savedWallMs: Millis = Number.POSITIVE_INFINITY;
+  /** When {@link confirmed} found the wall clock far past that time. */
   #steppedAt: Millis | null = null;
 
   constructor(deps: RecentVipsDeps, vipCount: () => number) {
@@ -101,9 +101,9 @@ export class RecentVips {
    */
   confirmed(sentAt: Millis): void {
     const { clock } = this.#deps;
-    if (this.#timer === null || clock.wallNow() - this.#scheduledWallMs < 2 * SAVE_EVERY_MS) return;
+    if (this.#timer === null || clock.wallNow() - this.#savedWallMs < 2 * SAVE_EVERY_MS) return;
     this.#steppedAt ??= clock.now();
-    if (sentAt > this.#steppedAt) this.#saveAfter(0);
+    if (sentAt > this.#steppedAt) this.#save(false);
   }
 
   stop(): void {
@@ -113,10 +113,12 @@ export class RecentVips {
   #saveAfter(delayMs: Millis): void {
     const { clock } = this.#deps;
     const dueAt = clock.now() + delayMs;
-    this.#scheduledWallMs = clock.wallNow();
-    this.#steppedAt = null;
     this.#timer?.cancel();
-    this.#timer = clock.after(delayMs, () => this.#save(clock.now() - dueAt > SAVE_EVERY_MS));
+    this.#timer = clock.after(delayMs, () => {
+      this.#save(clock.now() - dueAt > SAVE_EVERY_MS);
+      this.#timer = null;
+      if (this.#notedAt.size > 0) this.#saveAfter(SAVE_EVERY_MS);
+    });
   }
 
   /** @param hasStalled the fence has then closed long ago, even if `holds` does not say so yet */
@@ -128,7 +130,7 @@ export class RecentVips {
     }
     const lines = [...this.#notedAt].map(([vip, { wallMs }]) => `${vip} ${Math.floor(wallMs)}\n`);
     recentFile?.write(lines.join(''));
-    this.#timer = null;
-    if (lines.length > 0) this.#saveAfter(SAVE_EVERY_MS);
+    this.#savedWallMs = clock.wallNow();
+    this.#steppedAt = null;
   }
 }
