@@ -207,9 +207,11 @@ export class ConflictProbe {
   }
 
   #noteSilence(address: string): void {
-    const { clock, log, onChange } = this.#deps;
+    const { clock, log, known, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
-    if (this.#stopped || before === undefined || clock.now() - before.at < GONE_AFTER_MS) return;
+    if (this.#stopped || before === undefined) return;
+    // If this host's log was behind, it may have taken a new member for a non-member.
+    if (clock.now() - before.at < GONE_AFTER_MS && !known().has(before.mac)) return;
     this.#nonMembers.delete(address);
     log.info('vip.stranger-gone', { address, mac: before.mac });
     onChange();

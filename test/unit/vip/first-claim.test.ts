@@ -37,6 +37,7 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
   const probed: string[] = [];
   const senders = new Map<string, string | undefined>();
   const armed = new Set<string>();
+  const n2Macs = [N2];
   let hear = (_claim: Claim): void => undefined;
   let state = emptyState;
   let hold: VipDuty['hold'] = null;
@@ -80,7 +81,7 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
     onChange: decide,
   });
   const setSpec = (next: readonly VipSpec[]): void => {
-    const members = [{ id: 'n2', name: 'n2', macs: [N2] }];
+    const members = [{ id: 'n2', name: 'n2', macs: [...n2Macs] }];
     const removedMacs = [REMOVED];
     state = {
       ...emptyState,
@@ -100,6 +101,7 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
     probed,
     senders,
     armed,
+    n2Macs,
     setSpec,
     hearsHolder: (address: string) => hear({ address, mac: N2 }),
     held: () => [API, SECOND].filter((address) => local.holds(address)),
@@ -202,6 +204,24 @@ test('with `yield`, a failover leaves the VIP to the device', async () => {
 
   n1.wins();
   assert.deepEqual(n1.held(), [API]);
+  await n1.pass();
+  assert.deepEqual(n1.held(), [API]);
+});
+
+test('a conflict ends when the log shows that the replier is a member', async () => {
+  const vips = [vip(API, { onConflict: 'yield' })];
+  const n1 = member(vips);
+  n1.printer.add(API);
+  n1.local.probeForConflicts();
+  await n1.passSeconds(2);
+  assert.equal(n1.warnings().length, 1);
+
+  n1.n2Macs.push(PRINTER);
+  n1.setSpec(vips);
+  await n1.passSeconds(1);
+  assert.deepEqual(n1.warnings(), []);
+  n1.printer.clear();
+  n1.wins();
   await n1.pass();
   assert.deepEqual(n1.held(), [API]);
 });
