@@ -25,6 +25,8 @@ const kubeletConfig = {
   cgroupDriver: 'systemd',
   // Swap and free disk space belong to the machine, not to the node.
   failSwapOn: false,
+  // So does the cgroup layout. Since 1.35, the kubelet refuses v1 by default.
+  failCgroupV1: false,
   imageGCHighThresholdPercent: 100,
   evictionHard: { 'nodefs.available': '0%', 'imagefs.available': '0%' },
 };
