@@ -44,14 +44,8 @@ export interface VipDuty {
   readonly reason: string;
 }
 
-export interface BackendDuty {
+export interface BackendDuty extends StaticBackend {
   readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  readonly weight: number;
-  readonly draining: boolean;
-  readonly backup?: boolean;
-  readonly mode: StaticBackend['mode'];
 }
 
 /**

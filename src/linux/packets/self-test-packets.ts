@@ -62,7 +62,7 @@ export function encodeSegment(segment: Segment, ttl: number = HOPS): Buffer {
   tcp.writeUInt16BE(segment.window ?? WINDOW, 14);
   const pseudo = Buffer.from([0, TCP, tcp.length >> 8, tcp.length & 0xff]);
   tcp.writeUInt16BE(ipChecksum(from, to, pseudo, tcp.subarray(0, TCP_BYTES)), 16);
-  return Buffer.concat([(from.length === 4 ? ipv4 : ipv6)(from, to, ttl, tcp.length), tcp]);
+  return (from.length === 4 ? ipv4 : ipv6)({ from, to, ttl, protocol: TCP }, tcp);
 }
 
 /** An empty datagram with the segment's addresses and ports. */
@@ -74,7 +74,7 @@ export function encodeDatagram(segment: Segment): Buffer {
   udp.writeUInt16BE(UDP_BYTES, 4);
   // In UDP, a checksum of 0 would mean that there is none.
   udp.writeUInt16BE(ipChecksum(from, to, Buffer.of(0, UDP, 0, UDP_BYTES), udp) || 0xffff, 6);
-  return Buffer.concat([(from.length === 4 ? ipv4 : ipv6)(from, to, HOPS, UDP_BYTES, UDP), udp]);
+  return (from.length === 4 ? ipv4 : ipv6)({ from, to, ttl: HOPS, protocol: UDP }, udp);
 }
 
 /** The segment in an Ethernet frame between these MACs. */
@@ -88,16 +88,17 @@ export function encodeFrame(
   return Buffer.concat([header, encodeSegment(segment)]);
 }
 
-function ipv4(
-  from: Uint8Array,
-  to: Uint8Array,
-  ttl: number,
-  bytes: number,
-  protocol = TCP,
-): Buffer {
+interface IpHeader {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+  readonly ttl: number;
+  readonly protocol: number;
+}
+
+function ipv4({ from, to, ttl, protocol }: IpHeader, payload: Buffer): Buffer {
   const header = Buffer.alloc(IPV4_BYTES);
   header.writeUInt8(0x45, 0);
-  header.writeUInt16BE(IPV4_BYTES + bytes, 2);
+  header.writeUInt16BE(IPV4_BYTES + payload.length, 2);
   // Don't Fragment, so no identification is needed.
   header.writeUInt16BE(0x4000, 6);
   header.writeUInt8(ttl, 8);
@@ -105,24 +106,18 @@ function ipv4(
   header.set(from, 12);
   header.set(to, 16);
   header.writeUInt16BE(ipChecksum(header), 10);
-  return header;
+  return Buffer.concat([header, payload]);
 }
 
-function ipv6(
-  from: Uint8Array,
-  to: Uint8Array,
-  ttl: number,
-  bytes: number,
-  protocol = TCP,
-): Buffer {
+function ipv6({ from, to, ttl, protocol }: IpHeader, payload: Buffer): Buffer {
   const header = Buffer.alloc(IPV6_BYTES);
   header.writeUInt8(0x60, 0);
-  header.writeUInt16BE(bytes, 4);
+  header.writeUInt16BE(payload.length, 4);
   header.writeUInt8(protocol, 6);
   header.writeUInt8(ttl, 7);
   header.set(from, 8);
   header.set(to, 24);
-  return header;
+  return Buffer.concat([header, payload]);
 }
 
 /** A TCP segment, an ICMP destination-unreachable error, or null for anything else. */
