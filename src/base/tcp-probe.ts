@@ -3,9 +3,6 @@ import { connect, type Socket } from 'node:net';
 import { type Clock, type Millis, within } from './clock.ts';
 import { errorCode } from './errors.ts';
 
-/** Where a node's kubelet is probed, unless its Node is known to name another port. */
-export const KUBELET_PORT = 10_250;
-
 export interface TcpTarget {
   readonly address: string;
   readonly port: number;

@@ -3,7 +3,6 @@
 import type { V1EndpointSlice, V1Node } from '@kubernetes/client-node';
 import { canonicalIp, ipFamily } from '../../base/ip.ts';
 import { canonicalSubnet } from '../../base/subnet.ts';
-import { KUBELET_PORT } from '../../base/tcp-probe.ts';
 import type { MemberKubelet } from '../../cluster/avoidance.ts';
 import type { AmbiguousMember } from '../../cluster/kubernetes.ts';
 import { type LabelSelector, type Labels, matchesAny } from '../../cluster/spec/label-selector.ts';
@@ -22,8 +21,10 @@ import { trimSlice } from './trim.ts';
 export const nonMember = 'non-member';
 
 const MAX_DISCOVERED = 32;
-/** For a Node whose kubelet has not reported its port. */
-export const assumedPort = { port: KUBELET_PORT, isAssumed: true } as const;
+/**
+ * The kubelet's default port, which is assumed for a Node whose kubelet has not reported its port.
+ */
+export const assumedPort = { port: 10_250, isAssumed: true } as const;
 const apiService = 'default/kubernetes';
 const autoscalerTaint = 'ToBeDeletedByClusterAutoscaler';
 const ciliumPlaceholder = '192.192.192.192';

@@ -19,7 +19,6 @@ import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts'
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices } from '../../base/slices.ts';
-import { KUBELET_PORT } from '../../base/tcp-probe.ts';
 import {
   type FormerOwner,
   isFailover,
@@ -44,10 +43,8 @@ import { type FormerEvent, type FormerState, nextFormerState } from './silent-st
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 500;
-/** How often this host pings them while one is silent, so that a dead host is skipped on time. */
+/** How often this host pings them while one with the full grace is silent, to skip it on time. */
 const PROBE_SILENT_MS: Millis = 200;
-/** By then, each client that has sent during the grace has retransmitted after the grace. */
-const OUTLASTED_MS: Millis = 12_000;
 /** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
 /**
@@ -84,6 +81,8 @@ interface Ring {
   readonly startedAt: Millis;
   /** The ring's other hosts, in the order in which a packet visits them from here. */
   others: readonly NodeId[];
+  /** Those of `others` that have given the VIP up in a planned move, and so get a short grace. */
+  released: readonly NodeId[];
   /**
    * Whether the table has all of this host's own connections. False at first if the host may have
    * served the VIP before, and set once those connections have been copied from conntrack.
@@ -269,7 +268,8 @@ export class ConnectionHandover {
    */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
-    const formers = this.#formers(address).map(({ id }) => id);
+    const records = this.#formers(address);
+    const formers = records.map(({ id }) => id);
     const assignment = this.#state.services?.assignments.get(address);
     const owner = assignment?.revoked === false ? assignment.owner : null;
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
@@ -290,7 +290,10 @@ export class ConnectionHandover {
     if ((!isInRing && !isOwnerLost) || isRecorded) this.#displaced.delete(address);
     if (!isInRing) return;
     const { others, isLast } = position;
-    if (known !== undefined && !isNewLink) known.others = others;
+    const released = records
+      .filter((it) => it.id !== owner && others.includes(it.id) && this.#stateOf(it) === 'released')
+      .map(({ id }) => id);
+    if (known !== undefined && !isNewLink) Object.assign(known, { others, released });
     else if (!isLast) {
       // This host is not the last of the ring, so it needs a table in order to forward. The last
       // host needs neither a table nor a running agent: any packet that reaches it belongs to its
@@ -301,6 +304,7 @@ export class ConnectionHandover {
       const ring = {
         link,
         others,
+        released,
         isComplete,
         startedAt: clock.now(),
         next: undefined,
@@ -310,6 +314,10 @@ export class ConnectionHandover {
       this.#rings.set(address, ring);
       if (!isComplete) void this.#complete(address, ring);
     }
+  }
+
+  #stateOf(former: FormerOwner): FormerState {
+    return this.#states.get(former) ?? 'released';
   }
 
   /** Whether this host has adopted the VIP, and has since found the VIP's owner dead. */
@@ -409,7 +417,9 @@ export class ConnectionHandover {
    */
   #nextHop(address: string, ring: Ring): string | null {
     const table = this.#membersOn(ring.link.name);
-    const macs = this.#hopsOf(address, ring).map((member) => table?.connectionsMacOf(member));
+    const macs = this.#hopsOf(address, ring).map((member) =>
+      table?.connectionsMacOf(member, ring.released.includes(member.id)),
+    );
     return macs.find((mac) => mac != null) ?? null;
   }
 
@@ -426,9 +436,11 @@ export class ConnectionHandover {
       const ring = this.#rings.get(address);
       if (ring === undefined) continue;
       const table = this.#membersOn(ring.link.name);
-      const macs = table ? this.#hopsOf(address, ring).map(({ id }) => table.macOf(id, 0)) : [];
-      needsProbe ||= macs.includes(undefined);
-      if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
+      for (const { id } of table ? this.#hopsOf(address, ring) : []) {
+        const mac = table?.macOf(id, 0);
+        needsProbe ||= mac === undefined;
+        if (mac === null && !ring.released.includes(id)) delayMs = PROBE_SILENT_MS;
+      }
       if (!ring.isComplete) continue;
       const next = ring.hasFailed ? null : this.#nextHop(address, ring);
       if (next === ring.next && !checksKernel) continue;
@@ -491,7 +503,7 @@ export class ConnectionHandover {
       if (table === undefined) continue;
       const owner = this.#state.services?.assignments.get(address)?.owner ?? '';
       for (const former of this.#formers(address)) {
-        const state = this.#states.get(former) ?? 'released';
+        const state = this.#stateOf(former);
         const id = state === 'adopted' || state === 'owner-doubted' ? owner : former.id;
         const next = nextFormerState(state, (event) => this.#hasHappened(event, id, table));
         this.#states.set(former, next);
@@ -501,9 +513,6 @@ export class ConnectionHandover {
 
   #hasHappened(event: FormerEvent, id: NodeId, table: LinkMembers): boolean {
     const silence = table.silenceOf(id);
-    const hasOutlasted = silence?.hasLastedAlone(OUTLASTED_MS) === true;
-    if (event === 'outlasted') return hasOutlasted;
-    if (event === 'suspect') return silence?.isSuspect() === true && !hasOutlasted;
     if (event === 'down') return silence?.mayHaveRebooted() === true;
     if (event === 'lost') return silence?.isLost() === true;
     if (event === 'expired') return silence?.hasLastedAlone(ABANDON_AFTER_MS) === true;
@@ -512,11 +521,7 @@ export class ConnectionHandover {
       return isSoleVoter && this.#deps.isCutOff?.() === true && table.isHung(id, ABANDON_AFTER_MS);
     }
     const agent = table.answerOf(id);
-    if (event === 'resumed') return agent === 'accepts';
-    if (event === 'rebooted') return agent !== null && agent !== 'accepts';
-    const answers = [agent, table.answerOf(id, KUBELET_PORT)];
-    if (event === 'booting') return answers.every((it) => it === 'refuses');
-    return answers.some((it) => it !== null && it !== 'refuses');
+    return event === 'resumed' ? agent === 'accepts' : agent !== null && agent !== 'accepts';
   }
 
   #membersOn(name: string): LinkMembers | undefined {

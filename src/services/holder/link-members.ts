@@ -92,10 +92,12 @@ export class LinkMembers {
    * The MAC to which the packets of the member's open connections go; null once the member is gone.
    * For a member that has not answered a probe yet, this is the first MAC in the cluster state, so
    * that a new holder can forward packets at once.
+   *
+   * @param hasShortGrace whether the member counts as gone as soon as it is suspect
    */
-  connectionsMacOf({ id, macs }: Member): string | null {
+  connectionsMacOf({ id, macs }: Member, hasShortGrace: boolean): string | null {
     const peer = this.#recent(id);
-    if (peer !== undefined && this.#givesUp(peer)) return null;
+    if (peer !== undefined && this.#givesUp(peer, hasShortGrace)) return null;
     return peer?.mac ?? macs[0] ?? null;
   }
 
@@ -104,27 +106,24 @@ export class LinkMembers {
   }
 
   /**
-   * How a TCP port answers on a member that is back after a silence, or null until that is known.
-   * The first call after the silence starts the test.
-   *
-   * @param port by default, the agent's
+   * How the agent's port answers on a member that is back after a silence, or null until that is
+   * known. The first call after the silence starts the test.
    */
-  answerOf(id: NodeId, port?: number): ProgramAnswer | null {
+  answerOf(id: NodeId): ProgramAnswer | null {
     const peer = this.#recent(id);
     if (peer === undefined || peer.isSilent(0)) return null;
-    port ??= portOf(peer.member.address);
-    if (!peer.ports.has(port)) void this.#testPort(peer, port);
-    return peer.ports.get(port) ?? null;
+    if (peer.portAnswer === undefined) void this.#testPort(peer);
+    return peer.portAnswer ?? null;
   }
 
-  async #testPort(peer: Peer, port: number): Promise<void> {
+  async #testPort(peer: Peer): Promise<void> {
     const probe = (): Promise<ProgramAnswer> | undefined =>
-      this.#deps.probePort?.(this.probes.ipOf(peer), port);
-    peer.ports.set(port, null);
+      this.#deps.probePort?.(this.probes.ipOf(peer), portOf(peer.member.address));
+    peer.portAnswer = null;
     let answer = await probe();
     // Just after a silence, the kernel can need a second to resolve the member's address again.
     if (answer === 'silent') answer = await probe();
-    peer.ports.set(port, answer ?? 'silent');
+    peer.portAnswer = answer ?? 'silent';
   }
 
   /**
@@ -176,8 +175,8 @@ export class LinkMembers {
    * Whether the member is *gone*: silent for so long that the caller will reset its connections. If
    * so, this also logs the event `host.gone`, once for each period of silence.
    */
-  #givesUp(peer: Peer): boolean {
-    if (!peer.silence.isGone()) return false;
+  #givesUp(peer: Peer, hasShortGrace = false): boolean {
+    if (!peer.silence.isGone() && !(hasShortGrace && peer.silence.isSuspect())) return false;
     if (!peer.isReported) this.#deps.log.warn('host.gone', { name: peer.member.name });
     peer.isReported = true;
     return true;

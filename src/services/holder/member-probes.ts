@@ -75,8 +75,8 @@ interface Peers {
 
 /** How many of the thresholds that act on its connections a member's silence has passed. */
 function stageOf({ silence }: Peer): number {
-  const stages = [silence.isGone(SKIP_MS), silence.mayHaveRebooted(), silence.isGone()];
-  return [...stages, silence.isLost()].filter(Boolean).length;
+  const stages = [silence.isGone(SKIP_MS), silence.isSuspect(), silence.mayHaveRebooted()];
+  return [...stages, silence.isGone(), silence.isLost()].filter(Boolean).length;
 }
 
 export class MemberProbes {

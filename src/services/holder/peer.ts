@@ -85,8 +85,8 @@ export class Peer {
    * time has its own watch, so that one caller's probes do not shorten another caller's wait.
    */
   readonly hangs = new Map<Millis, HangWatch>();
-  /** How the member's TCP ports have answered since its last silence. Null during a test. */
-  readonly ports = new Map<number, ProgramAnswer | null>();
+  /** How the agent's port has answered since the last silence. Null during the test. */
+  portAnswer: ProgramAnswer | null | undefined;
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
   /** When the member last gave any sign of life. */
@@ -152,7 +152,7 @@ export class Peer {
    */
   miss(now: Millis, mayBeStalled: boolean, areAllSilent: () => boolean): void {
     this.mac ??= null;
-    this.ports.clear();
+    this.portAnswer = undefined;
     this.silence.miss(now, mayBeStalled);
     const endedTogether = this.beaconAt > this.heardAt - LATE_REPLY_MS;
     if (this.silence.mayHaveRebooted() && endedTogether) this.#apply('down');

@@ -43,8 +43,9 @@ export function nextPeerState(state: PeerState, event: PeerEvent): PeerState {
 /**
  * The state of a host that may still have connections to a VIP that has moved (handover.ts).
  *
- * - `released`: it gave the VIP up in a planned move. If it falls silent, it may just be paused.
- * - `away`: it is released, and has been silent for so long that it may be rebooting.
+ * - `released`: it gave the VIP up in a planned move. Its agent may have stopped since, so a closed
+ *   port would not tell a reboot from a pause. It is therefore skipped as soon as it is suspect,
+ *   which resets its sending clients, and is used again when it answers, which keeps its idle ones.
  * - `failed`: it lost the VIP by failing.
  * - `doubted`: it has failed, and has been silent for so long that it may have rebooted.
  * - `abandoned`: it stays out of the ring even if it answers again. After a reboot, it would drop
@@ -53,28 +54,21 @@ export function nextPeerState(state: PeerState, event: PeerEvent): PeerState {
  *   of the VIP's owner, which has no record as a former owner yet, and which goes through the same
  *   steps as a failed host: `owner-doubted` and `owner-lost`.
  */
-export type FormerState = 'released' | 'away' | 'failed' | 'doubted' | 'abandoned' | AdopterState;
+export type FormerState = 'released' | 'failed' | 'doubted' | 'abandoned' | AdopterState;
 type AdopterState = 'adopted' | 'owner-doubted' | 'owner-lost';
 
 /**
- * - `suspect`, `down`, `lost`: it is suspect, may have rebooted, or is lost (base/silence.ts).
+ * - `down`, `lost`: it may have rebooted, or is lost (base/silence.ts).
  * - `resumed`: it answers again, and its agent's port is open, so it was only paused.
  * - `rebooted`: it answers again, but its agent's port is not open.
- * - `booting`: it answers again, and both its agent's port and its kubelet's refuse. A released
- *   host's agent may have been stopped before a pause, so that port alone would not show a reboot.
- * - `running`: it answers again, and one of those ports does not refuse.
- * - `outlasted`: it has been gone for so long that its waiting clients have been reset.
  * - `expired`: it has been silent for about as long as Kubernetes waits for a node.
  * - `hung`: it has hung for that long, and is the only voter, so no leader can end its handover.
  */
-export type FormerEvent = 'suspect' | 'down' | 'lost' | WaitEvent | ReturnEvent;
-type WaitEvent = 'outlasted' | 'expired' | 'hung';
-type ReturnEvent = 'resumed' | 'rebooted' | 'booting' | 'running';
+export type FormerEvent = 'down' | 'lost' | 'resumed' | 'rebooted' | 'expired' | 'hung';
 
 // biome-ignore format: a table
 const FORMER: Transitions<FormerState, FormerEvent> = {
-  released:        { expired: 'abandoned', suspect: 'away' },
-  away:            { outlasted: 'released', booting: 'abandoned', running: 'released' },
+  released:        { expired: 'abandoned' },
   failed:          { down: 'doubted' },
   doubted:         { lost: 'abandoned', rebooted: 'abandoned', resumed: 'failed' },
   abandoned:       {},

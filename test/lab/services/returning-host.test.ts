@@ -12,6 +12,7 @@ import type { Host } from '../harness/host.ts';
 import { createLab, type Lab } from '../harness/lab.ts';
 import { replaceNetworkStack } from '../harness/network-stack.ts';
 import { assertNeverTwo, Observer } from '../harness/observer.ts';
+import { pauseHost } from '../harness/pause.ts';
 import { addPod } from '../harness/pods.ts';
 import { shell } from '../harness/proxied-cluster.ts';
 import { Sampler, startServicePod } from '../harness/sampler.ts';
@@ -172,15 +173,24 @@ test('a drained holder', async (t) => {
   await t.test('but not through a reboot', () => assertReset(clients));
 });
 
-test('a drained holder reboots quickly, and its clients are reset', async (t) => {
+test('a drained holder keeps idle connections', async (t) => {
   const host = await arrange();
-  const clients = await hold(t);
+  const clients = (await hold(t)).slice(0, plain.length);
   await lab.host('n1').must(['member', 'drain', host.name]);
-  t.after(() => lab.host('n1').must(['member', 'undrain', host.name]));
+  t.after(async () => {
+    await host.startAgent();
+    await lab.host('n1').must(['member', 'undrain', host.name]);
+  });
   await untilMoved();
-  await reset(t, host, QUICK_OFF_MS);
-  await t.test('while only its kernel runs', () => assertReset(clients));
-  await bootWithoutPods(host);
+  const silence = lab.switch.silence(QUICK_OFF_MS, [host.name]);
+  await lasting(QUICK_OFF_MS / 2);
+  await host.killAgent();
+  await silence;
+  await lasting(NOTICED_MS);
+  await t.test('if its agent ends during a silence', () => assertAnswered(clients));
+  await pauseHost(lab, host);
+  await lasting(NOTICED_MS);
+  await t.test('and through a pause without its agent', () => assertAnswered(clients));
 });
 
 test('a holder hangs while its kernel answers', async (t) => {

@@ -36,8 +36,6 @@ export class SegmentHost {
   dropsProbes = false;
   /** Its own firewall drops the pings to its address. */
   dropsPings = false;
-  /** How its kubelet's port answers. */
-  kubelet: 'accepts' | 'refuses' | 'silent' = 'accepts';
   /** How long its replies to probes and pings are queued. */
   delayMs: Millis = 0;
   /** The names of its warnings. */
@@ -261,9 +259,7 @@ export class SegmentCluster {
         log: { ...silentLogger, warn: (event) => void host.warnings.push(event) },
         isCutOff: () => !host.hasGrant,
         avoidedIds: () => [...(this.#options.avoidedIds ?? [])],
-        probePort: async (address, port) => {
-          if (port !== AGENT_PORT)
-            return this.hosts.find((it) => it.address === address)?.kubelet ?? 'silent';
+        probePort: async (address) => {
           const answer = agentAnswer(this.hosts, address);
           return answer === 'responds' ? 'accepts' : answer;
         },

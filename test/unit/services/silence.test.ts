@@ -1,7 +1,7 @@
 /** For how long the connections of a Service wait for a silent host, on a virtual clock. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SILENCE_GRACE_MS, Silence } from '../../../src/base/silence.ts';
+import { LATE_REPLY_MS, SILENCE_GRACE_MS, Silence, SUSPECT_MS } from '../../../src/base/silence.ts';
 import { revocationStamp } from '../../../src/cluster/state/former-owners.ts';
 import { type ClusterOptions, Segment, type SegmentHost } from './segment.ts';
 
@@ -124,26 +124,28 @@ for (const passesPings of [true, false]) {
   });
 }
 
-test('a drained host outlasts a pause, and is skipped in time if it dies', async () => {
-  for (let phaseMs = 0; phaseMs < 500; phaseMs += 125) {
-    const { segment, cluster, first, second, resets } = await begin();
-    cluster.move(vip, second);
-    await segment.run(1_000 + phaseMs);
-    first.isPlugged = false;
-    const goneMs = await segment.until(resets);
-    assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
+test('a drained host is skipped before it can have rebooted', async () => {
+  for (const size of [4, 7]) {
+    for (const afterMs of [400, 2_000, 2_125, 2_250, 2_375]) {
+      const { segment, cluster, first, second, resets } = await begin({}, true, size);
+      cluster.move(vip, second);
+      await segment.run(afterMs);
+      first.isPlugged = false;
+      const goneMs = await segment.until(resets);
+      assert.ok(goneMs > SUSPECT_MS && goneMs < SUSPECT_MS + LATE_REPLY_MS, `${goneMs} ms`);
+      assert.deepEqual(second.warnings, ['host.gone']);
+    }
   }
 });
 
-test('a drained host that dies before its first ping is skipped in time', async () => {
-  for (const size of [4, 7]) {
-    const { segment, cluster, first, second, resets } = await begin({}, true, size);
-    cluster.move(vip, second);
-    await segment.run(400);
-    first.isPlugged = false;
-    const goneMs = await segment.until(resets);
-    assert.ok(goneMs > PAUSE_MS && goneMs <= RETRANSMISSIONS_MS[1], `${goneMs} ms`);
-  }
+test('a host that has given up one VIP keeps the full grace for another', async () => {
+  const other = '10.0.1.2';
+  const options = { vips: [vip, other], hasOneOwner: true };
+  const { segment, cluster, first, second, resets, failOver } = await begin(options, true, 2);
+  cluster.move(other, second);
+  await segment.run(2_000);
+  assert.equal(await segment.until(resets, PAUSE_MS - (await failOver())), Infinity);
+  assert.notEqual(second.responder.handovers.next.get(other), first.mac);
 });
 
 test('a drained host that alone drops pings is skipped in time if it dies', async () => {
@@ -180,51 +182,15 @@ test('with a long grant and without pings, a dead holder is skipped in time', as
   assert.ok(goneMs <= RETRANSMISSIONS_MS[1] - 200, `${goneMs} ms`);
 });
 
-for (const silentMs of [3_500, PAUSE_MS, 8_000]) {
-  test(`a drained host that reboots in ${silentMs} ms is left out`, async () => {
+for (const pauseMs of [3_500, PAUSE_MS, 8_000, 20_000]) {
+  test(`a drained host without an agent is used again after a pause of ${pauseMs} ms`, async () => {
     const { segment, cluster, first, second, resets } = await begin();
     cluster.move(vip, second);
     await segment.run(2_000);
-    cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
-    await segment.run(silentMs);
+    cluster.kill(Object.assign(first, { isPlugged: false }));
+    await segment.run(pauseMs);
     first.isPlugged = true;
-    await segment.run(1_000);
-    assert.ok(resets());
-    cluster.start(Object.assign(first, { kubelet: 'accepts' }));
-    assert.equal(await segment.until(() => !resets(), 5_000), Infinity);
-  });
-}
-
-test('a drained host without an agent or a kubelet is used again after a long pause', async () => {
-  const { segment, cluster, first, second, resets } = await begin();
-  cluster.move(vip, second);
-  await segment.run(2_000);
-  cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
-  await segment.run(20_000);
-  first.isPlugged = true;
-  await segment.run(5_000);
-  assert.ok(!resets());
-});
-
-for (const [without, hasAgent, kubelet] of [
-  ['an agent', false, 'accepts'],
-  ["an agent, and with its kubelet's port blocked", false, 'silent'],
-  ['a kubelet', true, 'refuses'],
-] as const) {
-  test(`a drained host without ${without} outlasts a pause`, async () => {
-    const { segment, cluster, first, second, resets } = await begin();
-    cluster.move(vip, second);
-    await segment.run(2_000);
-    if (!hasAgent) cluster.kill(first);
-    Object.assign(first, { isPlugged: false, kubelet });
-    assert.equal(await segment.until(resets, PAUSE_MS), Infinity);
-    first.isPlugged = true;
-    assert.equal(await segment.until(resets, 3_000), Infinity);
-
-    // Closed ports mean nothing after a short silence.
-    cluster.kill(Object.assign(first, { isPlugged: false, kubelet: 'refuses' }));
-    await segment.run(1_000);
-    first.isPlugged = true;
+    await segment.run(3_000);
     assert.equal(await segment.until(resets, 3_000), Infinity);
   });
 }
@@ -295,7 +261,7 @@ test('after a stall of 10 s, a former holder gets its grace afresh', async () =>
   for (const host of cluster.hosts.slice(1))
     Object.assign(host, { isPlugged: true, hasGrant: true });
   const goneMs = await segment.until(resets);
-  assert.ok(goneMs >= 5_500 && goneMs <= 7_000, `${goneMs} ms`);
+  assert.ok(goneMs >= SUSPECT_MS && goneMs <= SUSPECT_MS + 1_500, `${goneMs} ms`);
 });
 
 test('a holder that hangs and is then reset stays gone', async () => {
