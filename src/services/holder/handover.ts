@@ -43,7 +43,7 @@ import { type FormerEvent, type FormerState, nextFormerState } from './silent-st
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 500;
-/** How often this host pings them while one with the full grace is silent, to skip it on time. */
+/** How often this host pings them while one is silent, so that a dead host is skipped on time. */
 const PROBE_SILENT_MS: Millis = 200;
 /** How long a former owner is silent or hangs before the event `expired` or `hung`. */
 const ABANDON_AFTER_MS: Millis = 40_000;
@@ -436,11 +436,9 @@ export class ConnectionHandover {
       const ring = this.#rings.get(address);
       if (ring === undefined) continue;
       const table = this.#membersOn(ring.link.name);
-      for (const { id } of table ? this.#hopsOf(address, ring) : []) {
-        const mac = table?.macOf(id, 0);
-        needsProbe ||= mac === undefined;
-        if (mac === null && !ring.released.includes(id)) delayMs = PROBE_SILENT_MS;
-      }
+      const macs = table ? this.#hopsOf(address, ring).map(({ id }) => table.macOf(id, 0)) : [];
+      needsProbe ||= macs.includes(undefined);
+      if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
       if (!ring.isComplete) continue;
       const next = ring.hasFailed ? null : this.#nextHop(address, ring);
       if (next === ring.next && !checksKernel) continue;
@@ -463,6 +461,10 @@ export class ConnectionHandover {
       if (table === undefined) continue;
       const ids = new Set(rings.flatMap(({ others }) => others));
       const members = this.#state.members.filter(({ id }) => ids.has(id));
+      const awaited = new Set(
+        rings.flatMap(({ others, released }) => others.filter((id) => !released.includes(id))),
+      );
+      for (const id of ids) table.noteReleased(id, !awaited.has(id));
       const unknown = members.filter(({ id }) => table.macOf(id) === undefined);
       const failed = unknown.filter(({ id }) => this.#hasJustFailed(id));
       table.presumeSilent(failed, this.#state.services?.grantMs ?? 0);

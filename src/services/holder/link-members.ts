@@ -101,6 +101,12 @@ export class LinkMembers {
     return peer?.mac ?? macs[0] ?? null;
   }
 
+  /** Call in each round of probes; see `Peer.releasedAt`. */
+  noteReleased(id: NodeId, isReleased: boolean): void {
+    const peer = this.#recent(id);
+    if (peer !== undefined) peer.releasedAt = isReleased ? this.#deps.clock.now() : NEVER;
+  }
+
   silenceOf(id: NodeId): Silence | undefined {
     return this.#recent(id)?.silence;
   }

@@ -119,7 +119,7 @@ export class MemberProbes {
     const due = quiet.filter((peer) =>
       peer.probedAt === NEVER
         ? contacts-- > 0
-        : areAllSilent || !peer.silence.isLost() || now >= peer.nextRequestAt,
+        : areAllSilent || !peer.isLost(now) || now >= peer.nextRequestAt,
     );
     const [next] = peers.filter(isActive).sort((a, b) => a.probedAt - b.probedAt);
     const greeted = isGreetingDue ? next : undefined;

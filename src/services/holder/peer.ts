@@ -89,6 +89,11 @@ export class Peer {
   portAnswer: ProgramAnswer | null | undefined;
   /** When a caller last asked to probe the member; see {@link isForgotten}. */
   usedAt = NEVER;
+  /**
+   * When the member was last found to have the short grace in all of this host's rings that it is
+   * in (handover.ts). Each round of probes renews that.
+   */
+  releasedAt = NEVER;
   /** When the member last gave any sign of life. */
   heardAt = NEVER;
   /** When a new beacon from the member was last found. */
@@ -186,9 +191,15 @@ export class Peer {
     return this.silence.hasLasted(forMs);
   }
 
+  /** Whether no ring waits for the member any longer, so that it needs fewer probes. */
+  isLost(now: Millis): boolean {
+    const isReleased = now - this.releasedAt < FORGET_LOST_MS;
+    return isReleased ? this.silence.mayHaveRebooted() : this.silence.isLost();
+  }
+
   /** Whether this record is too old to be used, because the member has not been probed lately. */
   isForgotten(now: Millis): boolean {
     const isOfRing = this.beacons.size === 0;
-    return now - this.usedAt > (isOfRing && this.silence.isLost() ? FORGET_LOST_MS : FORGET_MS);
+    return now - this.usedAt > (isOfRing && this.isLost(this.usedAt) ? FORGET_LOST_MS : FORGET_MS);
   }
 }

@@ -138,6 +138,22 @@ test('a drained host is skipped before it can have rebooted', async () => {
   }
 });
 
+test('a drained host is lost a second after it is gone, and then probed less often', async () => {
+  const { segment, cluster, second } = await begin({}, true, 8);
+  const third = cluster.hosts[2];
+  assert.ok(third);
+  for (const to of [second, third]) {
+    cluster.move(vip, to);
+    await segment.run(3_000);
+  }
+  cluster.kill(Object.assign(second, { isPlugged: false }));
+  await segment.run(PAUSE_MS);
+  second.isPlugged = true;
+  const isUsed = (): boolean => third.responder.handovers.next.get(vip) === second.mac;
+  const usedMs = PAUSE_MS + (await segment.until(isUsed));
+  assert.ok(usedMs > RETRANSMISSIONS_MS[1] && usedMs < 8_500, `${usedMs} ms`);
+});
+
 test('a host that has given up one VIP keeps the full grace for another', async () => {
   const other = '10.0.1.2';
   const options = { vips: [vip, other], hasOneOwner: true };
