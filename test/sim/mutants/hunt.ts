@@ -48,7 +48,10 @@ export interface Verdict {
   readonly output: string;
 }
 
-/** A mutant that never ends has shown nothing: it must be made to fail instead. */
+/**
+ * A mutant that never ends has shown nothing, and is killed once it has printed nothing for this
+ * long. Its whole run may take longer, because it gets little CPU time beside the labs.
+ */
 const PATIENCE_MS = 1_800_000;
 
 const root = join(import.meta.dirname, '../../..');
@@ -124,16 +127,19 @@ function run(dir: string, args: readonly string[]): Promise<string> {
       cwd: dir,
       env,
       stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: PATIENCE_MS,
-      killSignal: 'SIGKILL',
     });
+    const patience = setTimeout(() => child.kill('SIGKILL'), PATIENCE_MS).unref();
     let output = '';
     const take = (chunk: Buffer): void => {
       output += chunk.toString();
+      patience.refresh();
     };
     child.stdout.on('data', take);
     child.stderr.on('data', take);
     child.on('error', reject);
-    child.on('close', () => resolve(output));
+    child.on('close', () => {
+      clearTimeout(patience);
+      resolve(output);
+    });
   });
 }
