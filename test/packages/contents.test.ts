@@ -59,7 +59,7 @@ test('rpm accepts the package, which starts nothing by itself', async () => {
   const scripts = await must(['rpm', '-qp', '--scripts', rpm]);
   assert.doesNotMatch(scripts, /systemctl (?:start|enable)/);
   assert.match(scripts, /^postinstall[^\n]*\n\/usr\/lib\/holdfast\/package\/install --restart$/m);
-  assert.match(scripts, /^preinstall.*to 0\.13\.0 first/ms);
+  assert.match(scripts, /^preinstall.*to 0\.15\.0 first/ms);
   const files = await must(['rpm', '-qlvp', rpm]);
   for (const line of files.trim().split('\n')) {
     assert.match(line, /^(?:l|[d-].{4}-..-.)\S* +\d+ root +root /, 'only root may write it');

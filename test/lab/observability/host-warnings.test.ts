@@ -40,7 +40,7 @@ test('a dual-stack host', async (t) => {
       const { stdout } = await n1.cli(['doctor']);
       kubelet.signalGroup('SIGKILL');
       await kubelet.ended;
-      return /WARN +vip-node-ip +kubelet/.test(stdout);
+      return /WARN +vip-node-ip +Kubernetes chooses the node IP/.test(stdout);
     };
     await shell(n1, 'ip route flush exact 0.0.0.0/0');
     assert.equal(await warnsOf(), true);
