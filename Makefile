@@ -186,7 +186,7 @@ test-packages: root
 	@$(node) --run packages
 
 test-vm: kubernetes
-	@packaging/setup.sh vm
+	@packaging/setup.sh old-nft vm
 	@$(node) --run bundle
 	@$(node) --run vm
 

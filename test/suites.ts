@@ -106,7 +106,7 @@ export const areas: Readonly<Record<string, Suite>> = {
   },
   windows: { setup: ['windows'], builds: [bundle], files: ['windows/*'] },
   vm: {
-    setup: ['kubernetes', 'vm'],
+    setup: ['kubernetes', 'old-nft', 'vm'],
     builds: [bundle],
     background: ['env KERNEL=5.10 npm run -s vm', ...guards.map(inVm)],
     last: vmOnly.map(inVm),
