@@ -117,6 +117,8 @@ export function line(connection: Socket, timeoutMs = PATIENCE_MS): Promise<strin
     const onClose = (): void => end(connection.errored === null ? 'closed' : 'reset');
     const timer = setTimeout(() => end('silence'), timeoutMs);
     connection.on('data', onData).on('error', onError).on('close', onClose);
-    connection.resume();
+    // An idle client can have been reset before this call.
+    if (connection.destroyed) onClose();
+    else connection.resume();
   });
 }
