@@ -197,6 +197,26 @@ for (const net of nets) {
       assert.deepEqual(wasInTable, [false]);
     });
 
+    test('a backend that joins gets no connection before it is masqueraded', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      const { addDestination } = VirtualServers.prototype;
+      const wasInTable: boolean[] = [];
+      t.mock.method(
+        VirtualServers.prototype,
+        'addDestination',
+        function (this: VirtualServers, ...args: Parameters<typeof addDestination>): void {
+          const table = run('nft list table inet holdfast_ipvs');
+          wasInTable.push(table.includes(`${second.address} . tcp . ${second.port}`));
+          addDestination.apply(this, args);
+        },
+      );
+
+      await forwarder.set([scene.plan(net, [first, second])]);
+      assert.deepEqual(wasInTable, [true]);
+      assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
+    });
+
     test('refills a set that someone has flushed', async () => {
       const plans = [scene.plan(net, [scene.backend(net, 'b1')])];
       await forwarder.set(plans);

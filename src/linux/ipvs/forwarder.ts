@@ -390,22 +390,32 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     }
     const servers = this.#prepare(plans);
     this.#plans = plans;
-    await inSlices(this.#clock, this.#syncServices(servers));
+    const waiting = await inSlices(this.#clock, this.#syncServices(servers, plans));
     await this.#syncRules(servers);
+    if (waiting.length > 0) await inSlices(this.#clock, this.#syncServices(servers, waiting));
     await inSlices(this.#clock, this.#retire(servers));
   }
 
-  *#syncServices(servers: VirtualServers): Work {
+  /**
+   * A flow that reaches a backend before the table masquerades that backend never gets a reply. So
+   * an existing service gains such a backend only after the table has. Returns the plans that wait.
+   */
+  *#syncServices(servers: VirtualServers, plans: readonly ForwardPlan[]): Work<ForwardPlan[]> {
     const installed = new Map(servers.services().map((item) => [serviceKey(item), item]));
     yield;
     const taken = this.#taken([...installed.values()]);
-    for (const plan of this.#plans) {
+    const waiting: ForwardPlan[] = [];
+    for (const plan of plans) {
       if (plan.backends.length === 0) continue;
       const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
-      offer(servers, plan, key, installed.get(serviceKey(key)));
+      const [service, targets] = [installed.get(serviceKey(key)), this.#targets.get(keyOf(plan))];
+      const isNew = (it: ForwardBackend): boolean => targets?.get(destOf(it))?.mode !== it.mode;
+      if (service !== undefined && plan.backends.some(isNew)) waiting.push(plan);
+      else offer(servers, plan, key, service);
       yield;
     }
+    return waiting;
   }
 
   #taken(services: readonly IpvsServiceKey[]): Set<number> {
