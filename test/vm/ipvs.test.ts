@@ -163,6 +163,18 @@ for (const net of nets) {
       }
     });
 
+    test('resetBackend() leaves a backend that returns meanwhile in its service', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      t.after((await open(net)).close);
+      await forwarder.set([scene.plan(net, [second])]);
+
+      const both = scene.plan(net, [first, second]);
+      await Promise.all([forwarder.resetBackend(both, first), forwarder.set([both])]);
+
+      assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
+    });
+
     test('release() ends all connections of a VIP', async () => {
       await forwarder.set([scene.plan(net, remote(net))]);
       const kept = [await open(net), await open(net)];

@@ -195,8 +195,16 @@ export class IpvsForwarder implements Forwarder, PlanHost {
   async resetBackend(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
     const all = { silentMs: 0, connections: Number.POSITIVE_INFINITY };
     const isTcp = frontend.protocol === 'tcp';
+    const wasUsed = this.#uses(frontend, backend);
     const ended = isTcp ? await this.endIdle(frontend, backend, all).catch(() => 0) : 0;
+    // That takes time, in which the backend can have recovered.
+    if (!wasUsed && this.#uses(frontend, backend)) return ended;
     return Math.max(ended, await this.#removeDestination(frontend, backend));
+  }
+
+  #uses(frontend: FrontendEndpoint, backend: IpvsDestKey): boolean {
+    const plan = this.#plans.find((each) => keyOf(each) === keyOf(frontend));
+    return plan?.backends.map(destOf).includes(destOf(backend)) === true;
   }
 
   #removeDestination(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
@@ -226,11 +234,7 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     backend: IpvsDestKey,
     limit: IdleLimit,
   ): Promise<number> {
-    const isUsed = (): boolean =>
-      this.#plans.some(
-        (each) =>
-          keyOf(each) === keyOf(frontend) && each.backends.map(destOf).includes(destOf(backend)),
-      );
+    const isUsed = (): boolean => this.#uses(frontend, backend);
     const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !isUsed();
     const conntrack = new Conntrack();
     try {
