@@ -229,6 +229,29 @@ for (const net of nets) {
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
+    test('a frontend without backends gets its mark only with its next backend', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      // This connection keeps the service in the kernel.
+      t.after((await open(net)).close);
+      await forwarder.set([scene.plan(net, [])]);
+      const { addDestination } = VirtualServers.prototype;
+      const wasMarked: boolean[] = [];
+      t.mock.method(
+        VirtualServers.prototype,
+        'addDestination',
+        function (this: VirtualServers, ...args: Parameters<typeof addDestination>): void {
+          const marks = run(`nft list map inet holdfast_ipvs marks${net.family}`);
+          wasMarked.push(marks.includes(args[0].mark.toString(16)));
+          addDestination.apply(this, args);
+        },
+      );
+
+      await forwarder.set([scene.plan(net, [second])]);
+      assert.deepEqual(wasMarked, [false]);
+      assert.deepEqual(await tally(net, 1), { b2: 1 });
+    });
+
     test('refills a set that someone has flushed', async () => {
       const plans = [scene.plan(net, [scene.backend(net, 'b1')])];
       await forwarder.set(plans);

@@ -402,7 +402,8 @@ export class IpvsForwarder implements Forwarder, PlanHost {
 
   /**
    * A flow that reaches a backend before the table masquerades that backend never gets a reply. So
-   * an existing service gains such a backend only after the table has. Returns the plans that wait.
+   * a service that is in use gains such a backend only after the table has. Any other service needs
+   * its backends first, before the table sets its mark. Returns the plans that wait.
    */
   *#syncServices(servers: VirtualServers, plans: readonly ForwardPlan[]): Work<ForwardPlan[]> {
     const installed = new Map(servers.services().map((item) => [serviceKey(item), item]));
@@ -415,7 +416,8 @@ export class IpvsForwarder implements Forwarder, PlanHost {
       const key = { family: familyOf(plan.address), mark };
       const [service, targets] = [installed.get(serviceKey(key)), this.#targets.get(keyOf(plan))];
       const isNew = (it: ForwardBackend): boolean => targets?.get(destOf(it))?.mode !== it.mode;
-      if (service !== undefined && plan.backends.some(isNew)) waiting.push(plan);
+      const isServing = (): boolean => servers.destinations(key).some(({ weight }) => weight > 0);
+      if (service !== undefined && plan.backends.some(isNew) && isServing()) waiting.push(plan);
       else offer(servers, plan, key, service);
       yield;
     }
