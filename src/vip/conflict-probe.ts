@@ -51,6 +51,14 @@ export interface ConflictProbeDeps {
   readonly onRepliesRead: () => void;
 }
 
+interface NonMember {
+  readonly mac: string;
+  /** The time of its last reply. */
+  readonly at: Millis;
+  /** Whether no other non-member has replied during this conflict. */
+  readonly isAlone: boolean;
+}
+
 /**
  * Invariants:
  * - At most one {@link run} is in progress for each VIP.
@@ -58,8 +66,8 @@ export interface ConflictProbeDeps {
  */
 export class ConflictProbe {
   readonly #deps: ConflictProbeDeps;
-  /** By VIP, the non-member that uses it, and the time of its last reply. */
-  readonly #nonMembers = new Map<string, { readonly mac: string; readonly at: Millis }>();
+  /** By VIP, the non-member that uses it. */
+  readonly #nonMembers = new Map<string, NonMember>();
   /** The VIPs that are being probed, and whether the replies that came at once have been read. */
   readonly #probing = new Map<string, 'unread' | 'read'>();
   /** The next run, while a non-member replies. */
@@ -148,10 +156,10 @@ export class ConflictProbe {
     const answers = await this.#send(group, { onAnswer, onRepliesRead });
     const known = this.#deps.known();
     for (const [address, macs] of answers) {
-      const same = macs.find((mac) => mac === this.#nonMembers.get(address)?.mac);
-      const mac = [same, ...macs].find((it) => it !== undefined && !known.has(it));
+      const unknown = macs.filter((mac) => !known.has(mac));
+      const mac = unknown.find((it) => it === this.#nonMembers.get(address)?.mac) ?? unknown[0];
       if (mac === undefined) this.#noteSilence(address);
-      else this.#record(address, mac);
+      else this.#record(address, mac, unknown);
     }
     onRepliesRead();
     for (const address of group.addresses) this.#probing.delete(address);
@@ -194,10 +202,12 @@ export class ConflictProbe {
     });
   }
 
-  #record(address: string, mac: string): void {
+  #record(address: string, mac: string, repliers: readonly string[] = []): void {
     const { clock, log, term, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
-    this.#nonMembers.set(address, { mac, at: clock.now() });
+    const wasAlone = before === undefined || (before.isAlone && before.mac === mac);
+    const isAlone = wasAlone && repliers.every((it) => it === mac);
+    this.#nonMembers.set(address, { mac, at: clock.now(), isAlone });
     if (this.#stopped || mac === before?.mac) return;
     this.#conflicts++;
     const blocks = this.#deps.blocks(address);
@@ -211,7 +221,8 @@ export class ConflictProbe {
     const before = this.#nonMembers.get(address);
     if (this.#stopped || before === undefined) return;
     // If this host's log was behind, it may have taken a new member for a non-member.
-    if (clock.now() - before.at < GONE_AFTER_MS && !known().has(before.mac)) return;
+    const wasMistaken = before.isAlone && known().has(before.mac);
+    if (clock.now() - before.at < GONE_AFTER_MS && !wasMistaken) return;
     this.#nonMembers.delete(address);
     log.info('vip.stranger-gone', { address, mac: before.mac });
     onChange();

@@ -34,6 +34,8 @@ const withLinkLocal = (link: Link): Link => ({
 function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text: '' }) {
   const printer = new Set<string>();
   const replier = { mac: PRINTER };
+  /** The MACs that reply after the printer. */
+  const laterRepliers: string[] = [];
   const probed: string[] = [];
   const senders = new Map<string, string | undefined>();
   const armed = new Set<string>();
@@ -66,7 +68,8 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
         await turn();
         for (const address of addresses) if (printer.has(address)) onAnswer?.(address, replier.mac);
         onRepliesRead?.();
-        return new Map(addresses.map((it) => [it, printer.has(it) ? [replier.mac] : []]));
+        const macs = [replier.mac, ...laterRepliers];
+        return new Map(addresses.map((it) => [it, printer.has(it) ? macs : []]));
       },
     },
     recentFile: {
@@ -98,6 +101,7 @@ function member(vips: readonly VipSpec[], clock = new FakeClock(), disk = { text
     local,
     printer,
     replier,
+    laterRepliers,
     probed,
     senders,
     armed,
@@ -224,6 +228,23 @@ test('a conflict ends when the log shows that the replier is a member', async ()
   n1.wins();
   await n1.pass();
   assert.deepEqual(n1.held(), [API]);
+});
+
+test('a device that has replied beside a new member is not forgotten with it', async () => {
+  const vips = [vip(API, { onConflict: 'yield' })];
+  const n1 = member(vips);
+  n1.printer.add(API);
+  n1.laterRepliers.push('02:00:00:00:00:77');
+  n1.local.probeForConflicts();
+  await n1.passSeconds(2);
+
+  n1.n2Macs.push(PRINTER);
+  n1.setSpec(vips);
+  n1.printer.clear();
+  await n1.passSeconds(3);
+  n1.wins();
+  await n1.pass();
+  assert.deepEqual(n1.held(), []);
 });
 
 /** The wall clock steps after a suspension too, which the monotonic clock does not count. */
