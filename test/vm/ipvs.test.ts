@@ -175,6 +175,21 @@ for (const net of nets) {
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
+    test('resetBackend() leaves a backend whose return waits behind another change', async () => {
+      const [first, second, third] = remote(net) as [ForwardBackend, ...ForwardBackend[]];
+      assert.ok(second !== undefined && third !== undefined);
+      await forwarder.set([scene.plan(net, [second])]);
+
+      const both = scene.plan(net, [first, second]);
+      await Promise.all([
+        forwarder.set([scene.plan(net, [second, third])]),
+        forwarder.resetBackend(both, first),
+        forwarder.set([both]),
+      ]);
+
+      assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
+    });
+
     test('release() ends all connections of a VIP', async () => {
       await forwarder.set([scene.plan(net, remote(net))]);
       const kept = [await open(net), await open(net)];
@@ -227,6 +242,25 @@ for (const net of nets) {
       await forwarder.set([scene.plan(net, [first, second])]);
       assert.deepEqual(wasInTable, [true]);
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
+    });
+
+    test('a backend that changes to direct routing is masqueraded until then', async (t) => {
+      const backend = scene.backend(net, 'b3');
+      await forwarder.set([scene.plan(net, [backend])]);
+      const { changeDestination } = VirtualServers.prototype;
+      const wasInTable: boolean[] = [];
+      t.mock.method(
+        VirtualServers.prototype,
+        'changeDestination',
+        function (this: VirtualServers, ...args: Parameters<typeof changeDestination>): void {
+          const table = run('nft list table inet holdfast_ipvs');
+          wasInTable.push(table.includes(`${backend.address} . tcp . ${backend.port}`));
+          changeDestination.apply(this, args);
+        },
+      );
+
+      await forwarder.set([scene.plan(net, [{ ...backend, mode: 'direct' }])]);
+      assert.deepEqual(wasInTable, [true]);
     });
 
     test('a frontend without backends gets its mark only with its next backend', async (t) => {

@@ -197,9 +197,7 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     const isTcp = frontend.protocol === 'tcp';
     const wasUsed = this.#uses(frontend, backend);
     const ended = isTcp ? await this.endIdle(frontend, backend, all).catch(() => 0) : 0;
-    // That takes time, in which the backend can have recovered.
-    if (!wasUsed && this.#uses(frontend, backend)) return ended;
-    return Math.max(ended, await this.#removeDestination(frontend, backend));
+    return Math.max(ended, await this.#removeDestination(frontend, backend, wasUsed));
   }
 
   #uses(frontend: FrontendEndpoint, backend: IpvsDestKey): boolean {
@@ -207,8 +205,14 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     return plan?.backends.map(destOf).includes(destOf(backend)) === true;
   }
 
-  #removeDestination(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
+  #removeDestination(
+    frontend: FrontendEndpoint,
+    backend: IpvsDestKey,
+    wasUsed: boolean,
+  ): Promise<number> {
     return this.#inTurn(async () => {
+      // The resets and the earlier changes take time, in which the backend can have recovered.
+      if (!wasUsed && this.#uses(frontend, backend)) return 0;
       const servers = this.#open();
       const mark = this.#marks.get(keyOf(frontend));
       if (mark === undefined) return 0;
@@ -234,8 +238,8 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     backend: IpvsDestKey,
     limit: IdleLimit,
   ): Promise<number> {
-    const isUsed = (): boolean => this.#uses(frontend, backend);
-    const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !isUsed();
+    const wasUsed = this.#uses(frontend, backend);
+    const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !wasUsed;
     const conntrack = new Conntrack();
     try {
       const ended = await endIdle(conntrack, {
@@ -247,8 +251,8 @@ export class IpvsForwarder implements Forwarder, PlanHost {
           await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
         },
       });
-      if (empties && ended < limit.connections && !isUsed())
-        await this.#removeDestination(frontend, backend);
+      if (empties && ended < limit.connections)
+        await this.#removeDestination(frontend, backend, wasUsed);
       return ended;
     } finally {
       conntrack.close();
@@ -415,10 +419,13 @@ export class IpvsForwarder implements Forwarder, PlanHost {
       const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
       const [service, targets] = [installed.get(serviceKey(key)), this.#targets.get(keyOf(plan))];
-      const isNew = (it: ForwardBackend): boolean => targets?.get(destOf(it))?.mode !== it.mode;
+      const ready = plan.backends.filter(
+        (it) => it.mode !== 'masquerade' || targets?.get(destOf(it))?.mode === 'masquerade',
+      );
       const isServing = (): boolean => servers.destinations(key).some(({ weight }) => weight > 0);
-      if (service !== undefined && plan.backends.some(isNew) && isServing()) waiting.push(plan);
-      else offer(servers, plan, key, service);
+      const waits = service !== undefined && ready.length < plan.backends.length && isServing();
+      if (waits) waiting.push(plan);
+      offer(servers, waits ? { ...plan, backends: ready } : plan, key, service);
       yield;
     }
     return waiting;
