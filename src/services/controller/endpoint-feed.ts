@@ -27,10 +27,11 @@ const MIN_PAUSE_MS: Millis = 100;
  */
 const PAUSE_FACTOR = 20;
 /**
- * The longest pause while a node is dead, when the members need updates quickly. Without this cap,
- * `PAUSE_FACTOR` could cause a pause of many seconds, because on a busy host even a small map can
- * take 0.5 s to build.
+ * On a busy host, even a small map can take over a second to build. If this host dies during the
+ * pause that follows, the members must steer by a map that lacks the newest pods.
  */
+const MAX_PAUSE_MS: Millis = 2_000;
+/** The longest pause while a node is dead, when the members need updates quickly. */
 const URGENT_PAUSE_MS: Millis = 500;
 const MAX_REPORTED_NODES = 100;
 
@@ -104,7 +105,7 @@ export class EndpointFeed {
         const map = this.#build(current);
         const tookMs = clock.now() - startedAt;
         await commit({ type: 'endpoint-map', map });
-        await this.#pause(Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs));
+        await this.#pause(Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * tookMs)));
       }
       const leftMs = Math.max(MIN_PAUSE_MS, this.#withdrawals.expiresAt - clock.now());
       if (leftMs === Infinity) await this.#changed.promise;

@@ -41,7 +41,7 @@ test('a slow build delays the next map only while all nodes are alive', async ()
   feed.noteService('web', service('web'));
   void feed.run(slowNodes, () => true);
   feed.noteSlice('web', slice('web', [pod(2), pod(4)]));
-  await clock.advance(5_000);
+  await clock.advance(1_000);
   assert.equal(maps, 1);
   suspected.push('n4');
   await clock.advance(500);
@@ -51,6 +51,27 @@ test('a slow build delays the next map only while all nodes are alive', async ()
   assert.equal(maps, 3);
   await clock.advance(600_000);
   assert.equal(maps, 4, 'one more when the deleted endpoint is forgotten');
+});
+
+test('after a build on a starved host, the next map follows within 2 s', async () => {
+  const clock = new StallingClock();
+  const deadNodes = { kubelets, suspected: [] };
+  const config = { connection: {}, members: [], vips: [], deadNodes };
+  let maps = 0;
+  const feed = new EndpointFeed({
+    clock,
+    config: () => config as unknown as ControllerConfig,
+    commit: async () => void maps++,
+  });
+  const starvedNodes = (): [] => {
+    clock.stalledMs += 1_500;
+    return [];
+  };
+  feed.noteService('web', service('web'));
+  void feed.run(starvedNodes, () => true);
+  feed.noteSlice('web', slice('web', [pod(2), pod(4)]));
+  await clock.advance(2_000);
+  assert.equal(maps, 2);
 });
 
 test('with marks, the map lists for resets exactly the pods that are marked', async () => {
