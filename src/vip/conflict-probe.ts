@@ -51,12 +51,11 @@ export interface ConflictProbeDeps {
   readonly onRepliesRead: () => void;
 }
 
-interface NonMember {
+interface Conflict {
+  /** The non-member that the alarm names. */
   readonly mac: string;
-  /** The time of its last reply. */
-  readonly at: Millis;
-  /** Whether no other non-member has replied during this conflict. */
-  readonly isAlone: boolean;
+  /** By MAC, the time of the last reply of each non-member that has replied recently. */
+  readonly repliedAt: ReadonlyMap<string, Millis>;
 }
 
 /**
@@ -67,7 +66,7 @@ interface NonMember {
 export class ConflictProbe {
   readonly #deps: ConflictProbeDeps;
   /** By VIP, the non-member that uses it. */
-  readonly #nonMembers = new Map<string, NonMember>();
+  readonly #nonMembers = new Map<string, Conflict>();
   /** The VIPs that are being probed, and whether the replies that came at once have been read. */
   readonly #probing = new Map<string, 'unread' | 'read'>();
   /** The next run, while a non-member replies. */
@@ -202,12 +201,12 @@ export class ConflictProbe {
     });
   }
 
-  #record(address: string, mac: string, repliers: readonly string[] = []): void {
+  #record(address: string, mac: string, repliers: readonly string[] = [mac]): void {
     const { clock, log, term, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
-    const wasAlone = before === undefined || (before.isAlone && before.mac === mac);
-    const isAlone = wasAlone && repliers.every((it) => it === mac);
-    this.#nonMembers.set(address, { mac, at: clock.now(), isAlone });
+    const repliedAt = new Map(this.#recentReplies(address));
+    for (const replier of repliers) repliedAt.set(replier, clock.now());
+    this.#nonMembers.set(address, { mac, repliedAt });
     if (this.#stopped || mac === before?.mac) return;
     this.#conflicts++;
     const blocks = this.#deps.blocks(address);
@@ -216,13 +215,18 @@ export class ConflictProbe {
     onChange();
   }
 
+  #recentReplies(address: string): readonly (readonly [string, Millis])[] {
+    const now = this.#deps.clock.now();
+    const replies = [...(this.#nonMembers.get(address)?.repliedAt ?? [])];
+    return replies.filter(([, at]) => now - at < GONE_AFTER_MS);
+  }
+
   #noteSilence(address: string): void {
-    const { clock, log, known, onChange } = this.#deps;
+    const { log, known, onChange } = this.#deps;
     const before = this.#nonMembers.get(address);
     if (this.#stopped || before === undefined) return;
     // If this host's log was behind, it may have taken a new member for a non-member.
-    const wasMistaken = before.isAlone && known().has(before.mac);
-    if (clock.now() - before.at < GONE_AFTER_MS && !wasMistaken) return;
+    if (this.#recentReplies(address).some(([mac]) => !known().has(mac))) return;
     this.#nonMembers.delete(address);
     log.info('vip.stranger-gone', { address, mac: before.mac });
     onChange();

@@ -230,6 +230,22 @@ test('a conflict ends when the log shows that the replier is a member', async ()
   assert.deepEqual(n1.held(), [API]);
 });
 
+test('a conflict ends when the log shows that both repliers are members', async () => {
+  const vips = [vip(API, { onConflict: 'yield' })];
+  const n1 = member(vips);
+  n1.printer.add(API);
+  n1.local.probeForConflicts();
+  await n1.passSeconds(2);
+  n1.replier.mac = '02:00:00:00:00:77';
+  await n1.passSeconds(2);
+  assert.equal(n1.warnings().length, 1);
+
+  n1.n2Macs.push(PRINTER, n1.replier.mac);
+  n1.setSpec(vips);
+  await n1.passSeconds(1);
+  assert.deepEqual(n1.warnings(), []);
+});
+
 test('a device that has replied beside a new member is not forgotten with it', async () => {
   const vips = [vip(API, { onConflict: 'yield' })];
   const n1 = member(vips);
