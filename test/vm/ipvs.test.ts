@@ -244,6 +244,19 @@ for (const net of nets) {
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
+    test('a backend that joins is offered even if nft fails', async () => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      const { PATH } = process.env;
+      process.env.PATH = '/nonexistent';
+      try {
+        await assert.rejects(forwarder.set([scene.plan(net, [second])]));
+      } finally {
+        process.env.PATH = PATH;
+      }
+      assert.ok(listed().includes(second.address), listed());
+    });
+
     test('a backend that changes to direct routing is masqueraded until then', async (t) => {
       const backend = scene.backend(net, 'b3');
       await forwarder.set([scene.plan(net, [backend])]);

@@ -399,8 +399,12 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     const servers = this.#prepare(plans);
     this.#plans = plans;
     const waiting = await inSlices(this.#clock, this.#syncServices(servers, plans));
-    await this.#syncRules(servers);
-    if (waiting.length > 0) await inSlices(this.#clock, this.#syncServices(servers, waiting));
+    try {
+      await this.#syncRules(servers);
+    } finally {
+      // If nft has failed, the old backends may be dead, and a local one needs no masquerading.
+      if (waiting.length > 0) await inSlices(this.#clock, this.#syncServices(servers, waiting));
+    }
     await inSlices(this.#clock, this.#retire(servers));
   }
 
