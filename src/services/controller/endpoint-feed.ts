@@ -22,8 +22,8 @@ import type { KubeNode } from './topology.ts';
 
 const MIN_PAUSE_MS: Millis = 100;
 /**
- * After building a map, the feed pauses for this many times as long as the build took, which bounds
- * its share of the CPU.
+ * After building a map, the feed pauses for this many times as long as the build took, to save CPU
+ * time. The longest pause takes precedence.
  */
 const PAUSE_FACTOR = 20;
 /**
