@@ -1,6 +1,10 @@
 /** IPVS forwarding, verified with ipvsadm. Runs only in the test VM. */
 import assert from 'node:assert/strict';
-import { after, before, beforeEach, suite, test } from 'node:test';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdtempDisposable } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, before, beforeEach, suite, type TestContext, test } from 'node:test';
 import { shareTurnsWith, turnClock } from '../../src/base/slices.ts';
 import type { ForwardBackend } from '../../src/lb/ports.ts';
 import { sweep } from '../../src/linux/cleanup.ts';
@@ -53,11 +57,44 @@ async function open(net: Net, from: 'client' | 'b1' = 'client') {
       connection.write(`${text}\n`);
       return line(connection);
     },
+    next: () => line(connection),
     close: () => connection.destroy(),
   };
 }
 
 const listed = (): string => run('ipvsadm -Ln');
+
+/** Runs `action` with the shell command `script` in place of nft. */
+async function withNft<T>(script: string, action: () => Promise<T>): Promise<T> {
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'nft-'));
+  const { PATH } = process.env;
+  writeFileSync(join(directory.path, 'nft'), `#!/bin/sh\nPATH=${PATH}\n${script}\n`, {
+    mode: 0o755,
+  });
+  process.env.PATH = `${directory.path}:${PATH}`;
+  try {
+    return await action();
+  } finally {
+    process.env.PATH = PATH;
+  }
+}
+
+/** For each destination that is added from now on, whether the table then has `text`. */
+function tableOnAdding(t: TestContext, text: string): readonly boolean[] {
+  const { addDestination } = VirtualServers.prototype;
+  const wasInTable: boolean[] = [];
+  t.mock.method(
+    VirtualServers.prototype,
+    'addDestination',
+    function (this: VirtualServers, ...args: Parameters<typeof addDestination>): void {
+      wasInTable.push(run('nft list table inet holdfast_ipvs').includes(text));
+      addDestination.apply(this, args);
+    },
+  );
+  return wasInTable;
+}
+
+const targetOf = ({ address, port }: ForwardBackend): string => `${address} . tcp . ${port}`;
 
 test("is available if the kernel has it, but not alongside kube-proxy's IPVS mode", () => {
   assert.equal(forwarder.unavailable(), null);
@@ -190,6 +227,43 @@ for (const net of nets) {
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
+    test('resetBackend() leaves a backend that leaves and returns meanwhile', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      const both = scene.plan(net, [first, second]);
+      await forwarder.set([both]);
+      const kept = [await open(net), await open(net)];
+      for (const { close } of kept) t.after(close);
+
+      await Promise.all([
+        forwarder.resetBackend(both, first),
+        forwarder.set([scene.plan(net, [second])]),
+        forwarder.set([both]),
+      ]);
+
+      assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
+      for (const { echo } of kept) assert.equal(await echo('still'), 'still');
+    });
+
+    test('resetBackend() removes the destination before it waits for nft', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      const kept = await open(net);
+      t.after(kept.close);
+      await forwarder.set([scene.plan(net, [second])]);
+
+      await using directory = await mkdtempDisposable(join(tmpdir(), 'listed-'));
+      const file = join(directory.path, 'listed');
+      const script = `ipvsadm -Ln > ${file}; exec nft "$@"`;
+      await withNft(script, () => forwarder.resetBackend(scene.plan(net, []), first));
+
+      const then = readFileSync(file, 'utf8');
+      assert.deepEqual(
+        [then.includes(first.address), then.includes(second.address)],
+        [false, true],
+      );
+      assert.equal(await kept.next(), 'reset');
+    });
+
     test('release() ends all connections of a VIP', async () => {
       await forwarder.set([scene.plan(net, remote(net))]);
       const kept = [await open(net), await open(net)];
@@ -227,33 +301,47 @@ for (const net of nets) {
     test('a backend that joins gets no connection before it is masqueraded', async (t) => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       await forwarder.set([scene.plan(net, [first])]);
-      const { addDestination } = VirtualServers.prototype;
-      const wasInTable: boolean[] = [];
-      t.mock.method(
-        VirtualServers.prototype,
-        'addDestination',
-        function (this: VirtualServers, ...args: Parameters<typeof addDestination>): void {
-          const table = run('nft list table inet holdfast_ipvs');
-          wasInTable.push(table.includes(`${second.address} . tcp . ${second.port}`));
-          addDestination.apply(this, args);
-        },
-      );
+      const wasInTable = tableOnAdding(t, targetOf(second));
 
       await forwarder.set([scene.plan(net, [first, second])]);
       assert.deepEqual(wasInTable, [true]);
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
+    test('a backend on this host does not wait for the table', async (t) => {
+      const local = scene.backend(net, 'holder');
+      await forwarder.set([scene.plan(net, [scene.backend(net, 'b1')])]);
+      const wasInTable = tableOnAdding(t, targetOf(local));
+
+      await forwarder.set([scene.plan(net, [local])]);
+      assert.deepEqual(wasInTable, [false]);
+    });
+
+    test('a backend that another frontend has does not wait for the table', async (t) => {
+      const [first, second, third] = remote(net) as [ForwardBackend, ...ForwardBackend[]];
+      assert.ok(second !== undefined && third !== undefined);
+      const other = scene.plan(net, [second], { name: 'other', port: PORT + 1 });
+      await forwarder.set([scene.plan(net, [first]), other]);
+      const wasInTable = tableOnAdding(t, targetOf(third));
+
+      await forwarder.set([scene.plan(net, [second, third]), other]);
+      assert.deepEqual(wasInTable, [false, true]);
+    });
+
+    test('a forwarder that has taken over does not wait for the table', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      const next = new IpvsForwarder(await forwarder.handOver());
+      const wasInTable = tableOnAdding(t, targetOf(second));
+
+      await next.set([scene.plan(net, [second])]);
+      assert.deepEqual(wasInTable, [false]);
+    });
+
     test('a backend that joins is offered even if nft fails', async () => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       await forwarder.set([scene.plan(net, [first])]);
-      const { PATH } = process.env;
-      process.env.PATH = '/nonexistent';
-      try {
-        await assert.rejects(forwarder.set([scene.plan(net, [second])]));
-      } finally {
-        process.env.PATH = PATH;
-      }
+      await assert.rejects(withNft('exit 1', () => forwarder.set([scene.plan(net, [second])])));
       assert.ok(listed().includes(second.address), listed());
     });
 

@@ -24,8 +24,9 @@ import type {
   FrontendEndpoint,
   IdleLimit,
 } from '../../lb/ports.ts';
+import { routeTo } from '../host/ip-forwarding.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
-import { endIdle } from '../netlink/idle-connections.ts';
+import { endIdle, type IdleConnections } from '../netlink/idle-connections.ts';
 import { endBypassing } from '../netlink/untranslated.ts';
 import { nft, tableExists } from '../nftables/nft.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
@@ -33,7 +34,14 @@ import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
 import { ipvsTableCheck, readInstalled } from './installed.ts';
 import { hasKubeIpvsDevice } from './kube-proxy.ts';
 import { resetRules } from './reset-rules.ts';
-import { IPVS_TABLE, type IpvsElements, includes, ipvsElements, union } from './rules.ts';
+import {
+  IPVS_TABLE,
+  type IpvsElements,
+  includes,
+  ipvsElements,
+  masquerades,
+  union,
+} from './rules.ts';
 import { destOf, offer, replaceBackends, retire } from './service-updates.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { type Installed, ipvsTransactions } from './transactions.ts';
@@ -190,14 +198,32 @@ export class IpvsForwarder implements Forwarder, PlanHost {
 
   /**
    * Removing the destination resets a client only when it next sends, which takes long if it is
-   * idle or has backed off. So TCP connections are first reset one by one, as far as that succeeds.
+   * idle or has backed off. So TCP clients are also prompted to send. They must be looked up first,
+   * because the removal deletes their conntrack entries.
    */
   async resetBackend(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
-    const all = { silentMs: 0, connections: Number.POSITIVE_INFINITY };
-    const isTcp = frontend.protocol === 'tcp';
-    const wasUsed = this.#uses(frontend, backend);
-    const ended = isTcp ? await this.endIdle(frontend, backend, all).catch(() => 0) : 0;
-    return Math.max(ended, await this.#removeDestination(frontend, backend, wasUsed));
+    const plans = this.#plans;
+    // The lookup and the earlier changes take time, in which the backend can have recovered.
+    const hasRecovered = (): boolean => this.#plans !== plans && this.#uses(frontend, backend);
+    let removal: Promise<number | null> | undefined;
+    const remove = (): Promise<number | null> => {
+      removal ??= this.#inTurn(() => (hasRecovered() ? null : this.#remove(frontend, backend)));
+      return removal;
+    };
+    const ended = await endIdleOnce({
+      frontend,
+      backend,
+      limit: { silentMs: 0, connections: Number.POSITIVE_INFINITY },
+      mayNudge: this.#marks.has(keyOf(frontend)),
+      intercept: async (connections) => {
+        if ((await remove()) === null) return false;
+        // For a moment after the removal, IPVS drops these packets instead of passing them on. This
+        // does not take a turn, so that a slow nft cannot hold up the next change of the backends.
+        await nft(resetRules(familyOf(frontend.address), connections));
+        return true;
+      },
+    }).catch(() => 0);
+    return Math.max(ended, (await remove()) ?? 0);
   }
 
   #uses(frontend: FrontendEndpoint, backend: IpvsDestKey): boolean {
@@ -205,24 +231,16 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     return plan?.backends.map(destOf).includes(destOf(backend)) === true;
   }
 
-  #removeDestination(
-    frontend: FrontendEndpoint,
-    backend: IpvsDestKey,
-    wasUsed: boolean,
-  ): Promise<number> {
-    return this.#inTurn(async () => {
-      // The resets and the earlier changes take time, in which the backend can have recovered.
-      if (!wasUsed && this.#uses(frontend, backend)) return 0;
-      const servers = this.#open();
-      const mark = this.#marks.get(keyOf(frontend));
-      if (mark === undefined) return 0;
-      const service = { family: familyOf(frontend.address), mark };
-      const rows = servers.destinations(service);
-      const row = rows.find((candidate) => destOf(candidate) === destOf(backend));
-      if (row === undefined) return 0;
-      servers.removeDestination(service, row);
-      return openConnections(row, frontend);
-    });
+  /** Removes a backend's destination, and returns the number of connections that it had. */
+  #remove(frontend: FrontendEndpoint, backend: IpvsDestKey): number {
+    const servers = this.#open();
+    const mark = this.#marks.get(keyOf(frontend));
+    if (mark === undefined) return 0;
+    const service = { family: familyOf(frontend.address), mark };
+    const row = servers.destinations(service).find((it) => destOf(it) === destOf(backend));
+    if (row === undefined) return 0;
+    servers.removeDestination(service, row);
+    return openConnections(row, frontend);
   }
 
   /**
@@ -238,25 +256,21 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     backend: IpvsDestKey,
     limit: IdleLimit,
   ): Promise<number> {
-    const wasUsed = this.#uses(frontend, backend);
-    const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !wasUsed;
-    const conntrack = new Conntrack();
-    try {
-      const ended = await endIdle(conntrack, {
-        frontend,
-        backend,
-        limit,
-        mayNudge: empties,
-        intercept: async (connections) => {
-          await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
-        },
-      });
-      if (empties && ended < limit.connections)
-        await this.#removeDestination(frontend, backend, wasUsed);
-      return ended;
-    } finally {
-      conntrack.close();
-    }
+    const isUsed = (): boolean => this.#uses(frontend, backend);
+    const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !isUsed();
+    const ended = await endIdleOnce({
+      frontend,
+      backend,
+      limit,
+      mayNudge: empties,
+      intercept: async (connections) => {
+        await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
+        return true;
+      },
+    });
+    if (empties && ended < limit.connections)
+      await this.#inTurn(() => (isUsed() ? 0 : this.#remove(frontend, backend)));
+    return ended;
   }
 
   /**
@@ -402,7 +416,7 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     try {
       await this.#syncRules(servers);
     } finally {
-      // If nft has failed, the old backends may be dead, and a local one needs no masquerading.
+      // Offer them even if nft has failed, because the old backends may be dead.
       if (waiting.length > 0) await inSlices(this.#clock, this.#syncServices(servers, waiting));
     }
     await inSlices(this.#clock, this.#retire(servers));
@@ -422,17 +436,24 @@ export class IpvsForwarder implements Forwarder, PlanHost {
       if (plan.backends.length === 0) continue;
       const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
-      const [service, targets] = [installed.get(serviceKey(key)), this.#targets.get(keyOf(plan))];
-      const ready = plan.backends.filter(
-        (it) => it.mode !== 'masquerade' || targets?.get(destOf(it))?.mode === 'masquerade',
-      );
+      const service = installed.get(serviceKey(key));
+      const ready = plan.backends.filter((it) => service === undefined || this.#isReady(plan, it));
       const isServing = (): boolean => servers.destinations(key).some(({ weight }) => weight > 0);
-      const waits = service !== undefined && ready.length < plan.backends.length && isServing();
+      const waits = ready.length < plan.backends.length && isServing();
       if (waits) waiting.push(plan);
       offer(servers, waits ? { ...plan, backends: ready } : plan, key, service);
       yield;
     }
     return waiting;
+  }
+
+  /**
+   * Whether a backend can get connections before the table changes. If the table's contents are
+   * unknown, it may masquerade the backend already, so the backend is not held back.
+   */
+  #isReady(plan: ForwardPlan, backend: ForwardBackend): boolean {
+    if (backend.mode !== 'masquerade' || this.#rules === null) return true;
+    return masquerades(this.#rules, plan, backend) || routeTo(backend.address).isLocal;
   }
 
   #taken(services: readonly IpvsServiceKey[]): Set<number> {
@@ -507,6 +528,15 @@ export class IpvsForwarder implements Forwarder, PlanHost {
       this.#marks.delete(key);
       servers.removeService(service);
     }
+  }
+}
+
+async function endIdleOnce(connections: IdleConnections): Promise<number> {
+  const conntrack = new Conntrack();
+  try {
+    return await endIdle(conntrack, connections);
+  } finally {
+    conntrack.close();
   }
 }
 

@@ -28,9 +28,9 @@ export interface IdleConnections {
   readonly mayNudge: boolean;
   /**
    * Stops forwarding these connections. A data path supplies this if deleting their conntrack
-   * entries is not enough to stop it.
+   * entries is not enough to stop it. Resolves with false if the connections are to stay after all.
    */
-  readonly intercept?: (connections: readonly Connection[]) => Promise<void>;
+  readonly intercept?: (connections: readonly Connection[]) => Promise<boolean>;
 }
 
 /** Resets the idle connections from the frontend to the backend, and returns their number. */
@@ -60,7 +60,8 @@ export async function endIdle(
     if (!isHere) elsewhere.push(connection);
     ended++;
   }
-  if (elsewhere.length > 0) await intercept?.(elsewhere);
+  if (elsewhere.length > 0 && (await intercept?.(elsewhere)) === false)
+    return ended - elsewhere.length;
   await endElsewhere(conntrack, elsewhere);
   return ended;
 }
