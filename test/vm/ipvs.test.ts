@@ -1,9 +1,5 @@
 /** IPVS forwarding, verified with ipvsadm. Runs only in the test VM. */
 import assert from 'node:assert/strict';
-import { readFileSync, writeFileSync } from 'node:fs';
-import { mkdtempDisposable } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { after, before, beforeEach, suite, type TestContext, test } from 'node:test';
 import { shareTurnsWith, turnClock } from '../../src/base/slices.ts';
 import type { ForwardBackend } from '../../src/lb/ports.ts';
@@ -11,6 +7,7 @@ import { sweep } from '../../src/linux/cleanup.ts';
 import type { IpvsServiceKey } from '../../src/linux/ipvs/codec.ts';
 import { IpvsForwarder } from '../../src/linux/ipvs/forwarder.ts';
 import { VirtualServers } from '../../src/linux/ipvs/virtual-servers.ts';
+import { Conntrack } from '../../src/linux/netlink/conntrack.ts';
 import { GenericNetlink } from '../../src/linux/netlink/genetlink.ts';
 import { inNamespace, run } from '../conformance/netns.ts';
 import { assertInside } from './inside.ts';
@@ -64,14 +61,9 @@ async function open(net: Net, from: 'client' | 'b1' = 'client') {
 
 const listed = (): string => run('ipvsadm -Ln');
 
-/** Runs `action` with the shell command `script` in place of nft. */
-async function withNft<T>(script: string, action: () => Promise<T>): Promise<T> {
-  await using directory = await mkdtempDisposable(join(tmpdir(), 'nft-'));
+async function withoutNft<T>(action: () => Promise<T>): Promise<T> {
   const { PATH } = process.env;
-  writeFileSync(join(directory.path, 'nft'), `#!/bin/sh\nPATH=${PATH}\n${script}\n`, {
-    mode: 0o755,
-  });
-  process.env.PATH = `${directory.path}:${PATH}`;
+  process.env.PATH = '/nonexistent';
   try {
     return await action();
   } finally {
@@ -244,24 +236,31 @@ for (const net of nets) {
       for (const { echo } of kept) assert.equal(await echo('still'), 'still');
     });
 
-    test('resetBackend() removes the destination before it waits for nft', async (t) => {
+    test('resetBackend() resets an idle client without nft, and closes no socket', async (t) => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       await forwarder.set([scene.plan(net, [first])]);
       const kept = await open(net);
       t.after(kept.close);
       await forwarder.set([scene.plan(net, [second])]);
+      // Closing a netfilter socket blocks the thread during another program's transaction.
+      const closing = t.mock.method(Conntrack.prototype, 'close');
 
-      await using directory = await mkdtempDisposable(join(tmpdir(), 'listed-'));
-      const file = join(directory.path, 'listed');
-      const script = `ipvsadm -Ln > ${file}; exec nft "$@"`;
-      await withNft(script, () => forwarder.resetBackend(scene.plan(net, []), first));
+      assert.equal(await withoutNft(() => forwarder.resetBackend(scene.plan(net, []), first)), 1);
 
-      const then = readFileSync(file, 'utf8');
-      assert.deepEqual(
-        [then.includes(first.address), then.includes(second.address)],
-        [false, true],
-      );
       assert.equal(await kept.next(), 'reset');
+      assert.equal(closing.mock.callCount(), 0);
+    });
+
+    test('handOver() lets a reset finish', async (t) => {
+      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
+      await forwarder.set([scene.plan(net, [first])]);
+      t.after((await open(net)).close);
+      await forwarder.set([scene.plan(net, [second])]);
+
+      const reset = forwarder.resetBackend(scene.plan(net, []), first);
+      await forwarder.handOver();
+
+      assert.equal(await reset, 1);
     });
 
     test('release() ends all connections of a VIP', async () => {
@@ -308,7 +307,7 @@ for (const net of nets) {
       assert.deepEqual(await tally(net, 2), { b1: 1, b2: 1 });
     });
 
-    test('a backend on this host does not wait for the table', async (t) => {
+    test('a backend that replaces all others does not wait for the table', async (t) => {
       const local = scene.backend(net, 'holder');
       await forwarder.set([scene.plan(net, [scene.backend(net, 'b1')])]);
       const wasInTable = tableOnAdding(t, targetOf(local));
@@ -317,31 +316,10 @@ for (const net of nets) {
       assert.deepEqual(wasInTable, [false]);
     });
 
-    test('a backend that another frontend has does not wait for the table', async (t) => {
-      const [first, second, third] = remote(net) as [ForwardBackend, ...ForwardBackend[]];
-      assert.ok(second !== undefined && third !== undefined);
-      const other = scene.plan(net, [second], { name: 'other', port: PORT + 1 });
-      await forwarder.set([scene.plan(net, [first]), other]);
-      const wasInTable = tableOnAdding(t, targetOf(third));
-
-      await forwarder.set([scene.plan(net, [second, third]), other]);
-      assert.deepEqual(wasInTable, [false, true]);
-    });
-
-    test('a forwarder that has taken over does not wait for the table', async (t) => {
-      const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
-      await forwarder.set([scene.plan(net, [first])]);
-      const next = new IpvsForwarder(await forwarder.handOver());
-      const wasInTable = tableOnAdding(t, targetOf(second));
-
-      await next.set([scene.plan(net, [second])]);
-      assert.deepEqual(wasInTable, [false]);
-    });
-
     test('a backend that joins is offered even if nft fails', async () => {
       const [first, second] = remote(net) as [ForwardBackend, ForwardBackend];
       await forwarder.set([scene.plan(net, [first])]);
-      await assert.rejects(withNft('exit 1', () => forwarder.set([scene.plan(net, [second])])));
+      await assert.rejects(withoutNft(() => forwarder.set([scene.plan(net, [first, second])])));
       assert.ok(listed().includes(second.address), listed());
     });
 

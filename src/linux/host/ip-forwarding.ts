@@ -27,13 +27,6 @@ interface Route {
   readonly links: readonly string[];
 }
 
-export function routeTo(address: string): Route {
-  using socket = new NetlinkSocket(NETLINK_ROUTE);
-  const message = lookUpRoute(socket, ipBytes(address), null) ?? Buffer.alloc(0);
-  const links = decodeHops(message).flatMap(({ index }) => interfaceName(index) ?? []);
-  return { isLocal: message[TYPE_AT] === RTN_LOCAL, links };
-}
-
 /** Routes and sysctls are cached until the next {@link refresh}. */
 export class HostForwarding implements IpForwarding {
   readonly #routes = new Map<string, Route>();
@@ -102,7 +95,12 @@ export class HostForwarding implements IpForwarding {
   }
 
   #routeTo(address: string): Route {
-    const route = this.#routes.get(address) ?? routeTo(address);
+    const known = this.#routes.get(address);
+    if (known !== undefined) return known;
+    using socket = new NetlinkSocket(NETLINK_ROUTE);
+    const message = lookUpRoute(socket, ipBytes(address), null) ?? Buffer.alloc(0);
+    const links = decodeHops(message).flatMap(({ index }) => interfaceName(index) ?? []);
+    const route = { isLocal: message[TYPE_AT] === RTN_LOCAL, links };
     this.#routes.set(address, route);
     return route;
   }

@@ -24,24 +24,17 @@ import type {
   FrontendEndpoint,
   IdleLimit,
 } from '../../lb/ports.ts';
-import { routeTo } from '../host/ip-forwarding.ts';
 import { Conntrack } from '../netlink/conntrack.ts';
-import { endIdle, type IdleConnections } from '../netlink/idle-connections.ts';
+import { endIdle } from '../netlink/idle-connections.ts';
 import { endBypassing } from '../netlink/untranslated.ts';
 import { nft, tableExists } from '../nftables/nft.ts';
 import { deleteTable, deleteTableLater } from '../nftables/removal.ts';
 import type { IpvsDestKey, IpvsDestRow, IpvsServiceKey } from './codec.ts';
+import { resetClients } from './dead-backend.ts';
 import { ipvsTableCheck, readInstalled } from './installed.ts';
 import { hasKubeIpvsDevice } from './kube-proxy.ts';
 import { resetRules } from './reset-rules.ts';
-import {
-  IPVS_TABLE,
-  type IpvsElements,
-  includes,
-  ipvsElements,
-  masquerades,
-  union,
-} from './rules.ts';
+import { IPVS_TABLE, type IpvsElements, includes, ipvsElements, union } from './rules.ts';
 import { destOf, offer, replaceBackends, retire } from './service-updates.ts';
 import { settingMissing, turnOnSettings } from './settings.ts';
 import { type Installed, ipvsTransactions } from './transactions.ts';
@@ -93,6 +86,11 @@ export class IpvsForwarder implements Forwarder, PlanHost {
   readonly #clock = turnClock();
   readonly #check = ipvsTableCheck();
   #servers: VirtualServers | null = null;
+  /** Opened on first use, and never closed; untranslated.ts says why. */
+  #conntrack: Conntrack | undefined;
+  readonly #resets = new Set<Promise<number>>();
+  /** The latest plans that were asked for. They become `#plans` in their turn. */
+  #wanted: readonly ForwardPlan[] = [];
   #plans: readonly ForwardPlan[] = [];
   /**
    * The plan of the latest self-test in each address family. Successive tests in one family use the
@@ -149,6 +147,7 @@ export class IpvsForwarder implements Forwarder, PlanHost {
   }
 
   set(plans: readonly ForwardPlan[]): Promise<void> {
+    this.#wanted = plans;
     return this.#inTurn(() => this.#apply(plans));
   }
 
@@ -190,45 +189,25 @@ export class IpvsForwarder implements Forwarder, PlanHost {
    */
   handOver(): Promise<Marks> {
     return this.#inTurn(async () => {
+      await Promise.allSettled(this.#resets);
       const marks = { byPlan: [...this.#marks], last: this.#lastMark };
       this.#forget();
       return marks;
     });
   }
 
-  /**
-   * Removing the destination resets a client only when it next sends, which takes long if it is
-   * idle or has backed off. So TCP clients are also prompted to send. They must be looked up first,
-   * because the removal deletes their conntrack entries.
-   */
+  /** This takes no turn, so that it neither waits for a slow nft nor holds up other changes. */
   async resetBackend(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
-    const plans = this.#plans;
-    // The lookup and the earlier changes take time, in which the backend can have recovered.
-    const hasRecovered = (): boolean => this.#plans !== plans && this.#uses(frontend, backend);
-    let removal: Promise<number | null> | undefined;
-    const remove = (): Promise<number | null> => {
-      removal ??= this.#inTurn(() => (hasRecovered() ? null : this.#remove(frontend, backend)));
-      return removal;
-    };
-    const ended = await endIdleOnce({
-      frontend,
-      backend,
-      limit: { silentMs: 0, connections: Number.POSITIVE_INFINITY },
-      mayNudge: this.#marks.has(keyOf(frontend)),
-      intercept: async (connections) => {
-        if ((await remove()) === null) return false;
-        // For a moment after the removal, IPVS drops these packets instead of passing them on. This
-        // does not take a turn, so that a slow nft cannot hold up the next change of the backends.
-        await nft(resetRules(familyOf(frontend.address), connections));
-        return true;
-      },
-    }).catch(() => 0);
-    return Math.max(ended, (await remove()) ?? 0);
-  }
-
-  #uses(frontend: FrontendEndpoint, backend: IpvsDestKey): boolean {
-    const plan = this.#plans.find((each) => keyOf(each) === keyOf(frontend));
-    return plan?.backends.map(destOf).includes(destOf(backend)) === true;
+    const before = this.#wanted;
+    // Reading conntrack takes time, in which the backend can have recovered.
+    const hasRecovered = (): boolean =>
+      this.#wanted !== before && uses(this.#wanted, frontend, backend);
+    const remove = (): number => (hasRecovered() ? 0 : this.#remove(frontend, backend));
+    if (frontend.protocol !== 'tcp') return remove();
+    this.#conntrack ??= new Conntrack();
+    const reset = resetClients(this.#conntrack, frontend, backend, remove);
+    this.#resets.add(reset);
+    return reset.finally(() => this.#resets.delete(reset));
   }
 
   /** Removes a backend's destination, and returns the number of connections that it had. */
@@ -256,16 +235,16 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     backend: IpvsDestKey,
     limit: IdleLimit,
   ): Promise<number> {
-    const isUsed = (): boolean => this.#uses(frontend, backend);
+    const isUsed = (): boolean => uses(this.#plans, frontend, backend);
     const empties = this.#marks.has(keyOf(frontend)) && limit.silentMs === 0 && !isUsed();
-    const ended = await endIdleOnce({
+    this.#conntrack ??= new Conntrack();
+    const ended = await endIdle(this.#conntrack, {
       frontend,
       backend,
       limit,
       mayNudge: empties,
       intercept: async (connections) => {
         await this.#inTurn(() => nft(resetRules(familyOf(frontend.address), connections)));
-        return true;
       },
     });
     if (empties && ended < limit.connections)
@@ -416,16 +395,16 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     try {
       await this.#syncRules(servers);
     } finally {
-      // Offer them even if nft has failed, because the old backends may be dead.
+      // Offer them even if nft has failed, because a local backend needs no masquerading.
       if (waiting.length > 0) await inSlices(this.#clock, this.#syncServices(servers, waiting));
     }
     await inSlices(this.#clock, this.#retire(servers));
   }
 
   /**
-   * A flow that reaches a backend before the table masquerades that backend never gets a reply. So
-   * a service that is in use gains such a backend only after the table has. Any other service needs
-   * its backends first, before the table sets its mark. Returns the plans that wait.
+   * A flow that reaches a backend before the table masquerades that backend can get no reply. So
+   * such a backend waits for the table, unless the plan has no other backend to serve meanwhile.
+   * Returns the plans that wait.
    */
   *#syncServices(servers: VirtualServers, plans: readonly ForwardPlan[]): Work<ForwardPlan[]> {
     const installed = new Map(servers.services().map((item) => [serviceKey(item), item]));
@@ -436,24 +415,17 @@ export class IpvsForwarder implements Forwarder, PlanHost {
       if (plan.backends.length === 0) continue;
       const mark = this.#marks.get(keyOf(plan)) ?? this.#newMark(keyOf(plan), taken);
       const key = { family: familyOf(plan.address), mark };
-      const service = installed.get(serviceKey(key));
-      const ready = plan.backends.filter((it) => service === undefined || this.#isReady(plan, it));
-      const isServing = (): boolean => servers.destinations(key).some(({ weight }) => weight > 0);
-      const waits = ready.length < plan.backends.length && isServing();
+      const targets = this.#targets.get(keyOf(plan));
+      const ready = plan.backends.filter(
+        (it) => it.mode !== 'masquerade' || targets?.get(destOf(it))?.mode === 'masquerade',
+      );
+      const waits = ready.length > 0 && ready.length < plan.backends.length;
       if (waits) waiting.push(plan);
-      offer(servers, waits ? { ...plan, backends: ready } : plan, key, service);
+      const offered = waits ? { ...plan, backends: ready } : plan;
+      offer(servers, offered, key, installed.get(serviceKey(key)));
       yield;
     }
     return waiting;
-  }
-
-  /**
-   * Whether a backend can get connections before the table changes. If the table's contents are
-   * unknown, it may masquerade the backend already, so the backend is not held back.
-   */
-  #isReady(plan: ForwardPlan, backend: ForwardBackend): boolean {
-    if (backend.mode !== 'masquerade' || this.#rules === null) return true;
-    return masquerades(this.#rules, plan, backend) || routeTo(backend.address).isLocal;
   }
 
   #taken(services: readonly IpvsServiceKey[]): Set<number> {
@@ -531,13 +503,13 @@ export class IpvsForwarder implements Forwarder, PlanHost {
   }
 }
 
-async function endIdleOnce(connections: IdleConnections): Promise<number> {
-  const conntrack = new Conntrack();
-  try {
-    return await endIdle(conntrack, connections);
-  } finally {
-    conntrack.close();
-  }
+function uses(
+  plans: readonly ForwardPlan[],
+  frontend: FrontendEndpoint,
+  backend: IpvsDestKey,
+): boolean {
+  const plan = plans.find((each) => keyOf(each) === keyOf(frontend));
+  return plan?.backends.map(destOf).includes(destOf(backend)) === true;
 }
 
 /**

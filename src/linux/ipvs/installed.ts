@@ -26,8 +26,7 @@ export function ipvsTableCheck(): TableCheck {
  */
 export function readInstalled(check: TableCheck, written: IpvsElements | null): Installed {
   if (!tableExists('inet', IPVS_TABLE)) return 'missing';
-  // A reset chain can be added during a check, and then looks like damage. A second check sees it.
-  if (!check.verify()) check.verify();
+  check.verify();
   if (check.isDamaged) return 'outdated';
   if (written === null) return 'unknown';
   const isFlushed = [...written].some(

@@ -13,7 +13,7 @@
  * host. With direct routing, packets keep both the VIP as their destination and their source.
  */
 
-import { type AddressPort, ipFamily } from '../../base/ip.ts';
+import { ipFamily } from '../../base/ip.ts';
 import type { Work } from '../../base/slices.ts';
 import type { ForwardBackend, ForwardPlan } from '../../lb/ports.ts';
 import { TABLE } from '../nftables/nft.ts';
@@ -78,17 +78,6 @@ export function includes(whole: IpvsElements, part: IpvsElements): boolean {
   return [...part].every(([set, elements]) => elements.isSubsetOf(whole.get(set) ?? new Set()));
 }
 
-export function masquerades(
-  table: IpvsElements,
-  plan: ForwardPlan,
-  backend: ForwardBackend,
-): boolean {
-  return table.get(`targets${ipFamily(plan.address)}`)?.has(elementOf(plan, backend)) === true;
-}
-
-const elementOf = ({ protocol }: ForwardPlan, { address, port }: AddressPort): string =>
-  `${address} . ${protocol} . ${port}`;
-
 /** A cheap prefilter for packets that may be for one of our VIPs. */
 const toOurs = 'meta l4proto { tcp, udp } th dport @ports fib daddr type local';
 
@@ -150,11 +139,13 @@ function* elements(family: 4 | 6, plans: readonly MarkedPlan[]): Work<IpvsElemen
   const [marks, translated] = [new Set<string>(), new Set<string>()];
   for (const { plan, mark, targets } of plans) {
     if (ipFamily(plan.address) !== family) continue;
+    const elementOf = (at: { address: string; port: number }): string =>
+      `${at.address} . ${plan.protocol} . ${at.port}`;
     vips.add(plan.address);
-    if (mark === null) refused.add(elementOf(plan, plan));
-    else marks.add(`${elementOf(plan, plan)} : ${mark}`);
+    if (mark === null) refused.add(elementOf(plan));
+    else marks.add(`${elementOf(plan)} : ${mark}`);
     for (const target of targets) {
-      if (target.mode === 'masquerade') translated.add(elementOf(plan, target));
+      if (target.mode === 'masquerade') translated.add(elementOf(target));
     }
     yield;
   }

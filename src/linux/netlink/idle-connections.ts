@@ -28,9 +28,9 @@ export interface IdleConnections {
   readonly mayNudge: boolean;
   /**
    * Stops forwarding these connections. A data path supplies this if deleting their conntrack
-   * entries is not enough to stop it. Resolves with false if the connections are to stay after all.
+   * entries is not enough to stop it.
    */
-  readonly intercept?: (connections: readonly Connection[]) => Promise<boolean>;
+  readonly intercept?: (connections: readonly Connection[]) => Promise<void>;
 }
 
 /** Resets the idle connections from the frontend to the backend, and returns their number. */
@@ -60,8 +60,7 @@ export async function endIdle(
     if (!isHere) elsewhere.push(connection);
     ended++;
   }
-  if (elsewhere.length > 0 && (await intercept?.(elsewhere)) === false)
-    return ended - elsewhere.length;
+  if (elsewhere.length > 0) await intercept?.(elsewhere);
   await endElsewhere(conntrack, elsewhere);
   return ended;
 }
