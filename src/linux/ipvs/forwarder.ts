@@ -89,7 +89,7 @@ export class IpvsForwarder implements Forwarder, PlanHost {
   /** Opened on first use, and never closed; untranslated.ts says why. */
   #conntrack: Conntrack | undefined;
   readonly #resets = new Set<Promise<number>>();
-  /** The latest plans that were asked for. They become `#plans` in their turn. */
+  /** The latest plans that were asked for. They become `#plans` once they are applied. */
   #wanted: readonly ForwardPlan[] = [];
   #plans: readonly ForwardPlan[] = [];
   /**
@@ -196,7 +196,10 @@ export class IpvsForwarder implements Forwarder, PlanHost {
     });
   }
 
-  /** This takes no turn, so that it neither waits for a slow nft nor holds up other changes. */
+  /**
+   * Other changes run one at a time, and can wait for a slow nft. A reset needs no nft, so it runs
+   * beside them.
+   */
   async resetBackend(frontend: FrontendEndpoint, backend: IpvsDestKey): Promise<number> {
     const before = this.#wanted;
     // Reading conntrack takes time, in which the backend can have recovered.
