@@ -45,6 +45,21 @@ export interface HandoverLink {
   readonly mac: string;
 }
 
+/** The MACs to which a host passes the packets of connections that it does not serve. */
+export interface NextHops {
+  readonly next: string;
+  /**
+   * Up to two hosts that follow `next`, in order. A packet that comes from `next`, or from one of
+   * these, goes to the host that follows its sender, if there is one.
+   */
+  readonly later?: readonly string[];
+  /**
+   * A packet that members have passed on at most `maxHops` times goes to `mac` instead, unless it
+   * comes from there.
+   */
+  readonly early?: { readonly mac: string; readonly maxHops: number };
+}
+
 /**
  * Tells this host's own TCP connections to a VIP from those that began on another host, so that the
  * responder can pass the latter on. A VIP is *tracked* while its connections are recorded.
@@ -61,11 +76,11 @@ export interface HandoverTable {
   /** Whether this host has an open TCP connection to the VIP. Also works for an untracked VIP. */
   hasConnections(address: string): Promise<boolean>;
   /**
-   * Sends the packets of connections that are not recorded here to the member with `mac`. With
-   * null, this host handles those packets itself. Returns false if the table of connections has
-   * overflowed, which has ended the handover.
+   * Sends the packets of connections that are not recorded here to another member. With null, this
+   * host handles those packets itself. Returns false if the table of connections has overflowed,
+   * which has ended the handover.
    */
-  forward(address: string, mac: string | null): boolean;
+  forward(address: string, hops: NextHops | null): boolean;
   untrack(address: string): void;
   /** Frees the connections of VIPs that are no longer tracked. */
   prune(): Work;

@@ -7,6 +7,7 @@ import type {
   ConnectionCounts,
   HandoverTable,
   HoldMode,
+  NextHops,
   OpenPort,
   Responder,
   SpreadPeer,
@@ -14,15 +15,28 @@ import type {
   SpreadTable,
 } from '../../src/vip/responder.ts';
 
+/** The MAC to which the responder passes a packet, after members have passed it on `made` times. */
+export function chosenHop(
+  { next, later = [], early }: NextHops,
+  made: number,
+  sender: string,
+): string {
+  if (early !== undefined && made <= early.maxHops && sender !== early.mac) return early.mac;
+  return later[[next, ...later].indexOf(sender)] ?? next;
+}
+
 export class FakeHandovers implements HandoverTable {
   readonly connected = new Set<string>();
   /** For each tracked VIP, where other hosts' connections go. */
   readonly next = new Map<string, string | null>();
+  /** The same, with the exceptions. */
+  readonly hops = new Map<string, NextHops | null>();
   /** The VIPs whose earlier connections were added. */
   readonly completed: string[] = [];
 
   track(address: string): void {
     this.next.set(address, null);
+    this.hops.delete(address);
   }
 
   async hasConnections(address: string): Promise<boolean> {
@@ -37,12 +51,16 @@ export class FakeHandovers implements HandoverTable {
     this.completed.push(address);
   }
 
-  forward(address: string, mac: string | null): boolean {
-    return this.next.has(address) && Boolean(this.next.set(address, mac));
+  forward(address: string, hops: NextHops | null): boolean {
+    if (!this.next.has(address)) return false;
+    this.next.set(address, hops?.next ?? null);
+    this.hops.set(address, hops);
+    return true;
   }
 
   untrack(address: string): void {
     this.next.delete(address);
+    this.hops.delete(address);
   }
 
   *prune(): Work {}

@@ -261,7 +261,7 @@ async function beginService(family: Family, holder: Member): Promise<void> {
 async function handOver(family: Family, from: Member, to: Member): Promise<void> {
   await asAgent(to, ({ handovers }) => {
     handovers.track(serviceVip[family], { index: interfaceIndex('eth0'), mac: macOf(to) });
-    handovers.forward(serviceVip[family], macOf(from));
+    handovers.forward(serviceVip[family], { next: macOf(from) });
   });
   await holdService(family, to);
 }

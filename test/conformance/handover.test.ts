@@ -13,6 +13,7 @@ import { parseMac } from '../../src/vip/arp.ts';
 import { probeCodec } from '../../src/vip/frames.ts';
 import { until } from '../lab/harness/clock.ts';
 import { dropUnknownFlows } from '../lab/harness/cni-rules.ts';
+import { chosenHop } from './fake-responder.ts';
 import { addNamespace, cable, enterFreshNamespace, inNamespace, macOf, run } from './netns.ts';
 import { answerKind, Wire } from './wire.ts';
 
@@ -74,8 +75,8 @@ for (const { vip, client, ttlAt } of families) {
     return frame;
   };
 
-  /** The frames that go to the next host. The reply to a probe marks the end of the wait. */
-  const passedOn = async (...frames: Buffer[]): Promise<Buffer[]> => {
+  /** The frames that go to the host `to`. The reply to a probe marks the end of the wait. */
+  const passedTo = async (to: string, frames: readonly Buffer[]): Promise<Buffer[]> => {
     wire.take();
     for (const frame of [...frames, probeCodec.question(HOST, peerMac)]) wire.send(frame);
     const seen: Buffer[] = [];
@@ -84,13 +85,14 @@ for (const { vip, client, ttlAt } of families) {
       return seen.some((frame) => answerKind(HOST, frame) !== null);
     };
     await until(hasReply, { what: "the host's own reply" });
-    return seen.filter((frame) => frame.subarray(0, 6).equals(parseMac(NEXT)));
+    return seen.filter((frame) => frame.subarray(0, 6).equals(parseMac(to)));
   };
+  const passedOn = (...frames: Buffer[]): Promise<Buffer[]> => passedTo(NEXT, frames);
 
   const begin = (): void =>
     withRights(UNIT_RIGHTS, () => {
       handovers.track(vip, { index: interfaceIndex('eth0'), mac });
-      assert.ok(handovers.forward(vip, NEXT));
+      assert.ok(handovers.forward(vip, { next: NEXT }));
     });
 
   test(`${vip}: only connections whose SYN went elsewhere are forwarded`, async () => {
@@ -102,6 +104,29 @@ for (const { vip, client, ttlAt } of families) {
     assert.deepEqual(await passedOn(segment(2, ACK)), [expected]);
     handovers.untrack(vip);
     assert.deepEqual(await passedOn(segment(2, ACK)), []);
+  });
+
+  test(`${vip}: the sender and the hops made choose among the next hosts, as in the fake`, async () => {
+    begin();
+    const [second, third, early] = ['02:00:00:00:00:02', '02:00:00:00:00:03', '02:00:00:00:00:04'];
+    const hosts = [NEXT, second, third, early];
+    for (const hops of [
+      { next: NEXT },
+      { next: NEXT, later: [second] },
+      { next: NEXT, later: [second, third] },
+      { next: NEXT, early: { mac: early, maxHops: 0 } },
+      { next: NEXT, later: [second, third], early: { mac: early, maxHops: 1 } },
+    ]) {
+      handovers.forward(vip, hops);
+      for (const sender of [peerMac, ...hosts]) {
+        for (const [made, ttl] of [64, 15, 14, 13].entries()) {
+          const frame = segment(2, ACK, ttl);
+          frame.set(parseMac(sender), 6);
+          const passed = await passedTo(chosenHop(hops, made, sender), [frame]);
+          assert.equal(passed.length, 1, JSON.stringify({ hops, sender, made }));
+        }
+      }
+    }
   });
 
   test(`${vip}: a client's unknown connection is dropped until the table is ready`, async (t) => {
@@ -212,14 +237,14 @@ for (const { vip, client, ttlAt } of families) {
   test('a full table ends the handover, and pruning makes room for the next', async () => {
     begin();
     let connection = 10;
-    while (connection < 200_000 && handovers.forward(vip, NEXT)) {
+    while (connection < 200_000 && handovers.forward(vip, { next: NEXT })) {
       for (const end = connection + 100; connection < end; connection++) {
         for (const flags of [SYN, ACK]) wire.send(segment(connection, flags));
       }
     }
     assert.ok(connection > 131_072);
     assert.deepEqual(await passedOn(segment(2, ACK)), []);
-    assert.equal(handovers.forward(vip, NEXT), false);
+    assert.equal(handovers.forward(vip, { next: NEXT }), false);
     handovers.untrack(vip);
     atOnce(handovers.prune());
     begin();

@@ -139,7 +139,7 @@ for (const { vip, client, host, type, family } of families) {
     const { handovers } = holding(vip, true);
     handovers.track(vip, { index: interfaceIndex('eth0'), mac });
     assert.deepEqual(await fatesAt(80), closed);
-    handovers.forward(vip, peerMac);
+    handovers.forward(vip, { next: peerMac });
     assert.deepEqual(await fatesAt(80), closing.with(3, 'handed over').with(4, 'handed over'));
   });
 

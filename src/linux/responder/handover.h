@@ -27,6 +27,26 @@ static __always_inline bool must_wait(const struct handover *handover, const str
 }
 
 /*
+ * While a VIP returns to a host in the middle of its ring, the members change their order one by
+ * one, and clients send to either holder. Two exceptions then lead each packet past every host.
+ * They are unused in other rings, and services/holder/ring.ts explains them.
+ */
+static __always_inline __u64 next_in_ring(struct __sk_buff *skb, const struct handover *handover,
+                                          __u64 ttl, __u64 next) {
+  __u64 early = opaque(handover->early_mac);
+  __u64 second = opaque(handover->second_mac);
+  __u64 third = opaque(handover->third_mac);
+  if (!(early | second))
+    return next;
+  __u64 sender = load_source_mac(skb);
+  if (early && ttl >= handover->early_ttl && sender != early)
+    return early;
+  if (second && sender == next)
+    return second;
+  return third && sender == second ? third : next;
+}
+
+/*
  * The verdict for a packet to `vip` that has passed the fence. `if_unknown` is the verdict for a TCP
  * packet whose connection is not recorded here, and that goes to no other member.
  */
@@ -65,5 +85,8 @@ static __always_inline int hand_over(struct __sk_buff *skb, const struct ip_info
     return TC_ACT_UNSPEC;
   if (must_wait(handover, spread, &packet))
     return TC_ACT_SHOT;
-  return hop.mac ? pass_on(skb, handover, &packet, hop) : if_unknown;
+  if (!hop.mac)
+    return if_unknown;
+  hop.mac = next_in_ring(skb, handover, ttl, hop.mac);
+  return pass_on(skb, handover, &packet, hop);
 }

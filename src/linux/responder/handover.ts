@@ -11,7 +11,12 @@ import { defined } from '../../base/assert.ts';
 import type { Millis } from '../../base/clock.ts';
 import { ipFamily, mappedBytes } from '../../base/ip.ts';
 import { atOnce, nextTurn, type Work } from '../../base/slices.ts';
-import type { ConnectionCounts, HandoverLink, HandoverTable } from '../../vip/responder.ts';
+import type {
+  ConnectionCounts,
+  HandoverLink,
+  HandoverTable,
+  NextHops,
+} from '../../vip/responder.ts';
 import { KEY_BYTES, macKey } from '../bpf/fence-program.ts';
 import { FRAGMENTS } from '../bpf/fragments.ts';
 import {
@@ -35,7 +40,7 @@ const HANDOVERS: MapShape = {
   type: MapType.hash,
   name: 'holdfast_moved',
   keyBytes: KEY_BYTES,
-  valueBytes: 64,
+  valueBytes: 96,
   maxEntries: 4_352,
   growsOnDemand: true,
 };
@@ -56,7 +61,9 @@ const RECENT: MapShape = {
 };
 
 /** Offsets in struct handover. */
-const [OPENED, CLOSED] = [48, 56];
+const [OPENED, CLOSED] = [80, 88];
+/** MIN_TTL + MAX_HOPS in handover.h: the lowest TTL of a packet that no member has passed on. */
+const CLIENT_TTL = 16;
 /** The unit of time in `flows`. */
 const TICK_MS: Millis = 2 ** 30 / 1e6;
 const KEYS_PER_TURN = 2_048;
@@ -160,9 +167,9 @@ export class EbpfHandovers implements HandoverTable {
     }
   }
 
-  forward(address: string, mac: string | null): boolean {
+  forward(address: string, hops: NextHops | null): boolean {
     const tracked = defined(this.#tracked.get(address), `the handover of ${address}`);
-    return replaceInMap(this.maps.handovers, mappedBytes(address), entryOf(tracked, mac));
+    return replaceInMap(this.maps.handovers, mappedBytes(address), entryOf(tracked, hops));
   }
 
   /**
@@ -288,11 +295,14 @@ function recencyOf(connection: Listed): number {
   return isAnswered && secondsLeft > 120 && secondsLeft <= 300 ? Infinity : secondsLeft;
 }
 
-/** struct handover. `next` is absent until the next hop has been chosen. */
-function entryOf({ id, link, isSpread }: Tracked, next?: string | null): Buffer {
-  const fields = [u64(id), u64(link.index), macKey(link.mac), macKey(next ?? '')];
-  const flags = [isSpread, next !== undefined].map((flag) => u64(Number(flag)));
-  return Buffer.concat([...fields, ...flags], HANDOVERS.valueBytes);
+/** struct handover. `hops` is absent until the next hop has been chosen. */
+function entryOf({ id, link, isSpread }: Tracked, hops?: NextHops | null): Buffer {
+  const { next, later: [second, third] = [], early } = hops ?? {};
+  const macs = [link.mac, next, second, third, early?.mac].map((mac) => macKey(mac ?? ''));
+  const earlyTtl = u64(CLIENT_TTL - (early?.maxHops ?? 0));
+  const flags = [isSpread, hops !== undefined].map((flag) => u64(Number(flag)));
+  const fields = [u64(id), u64(link.index), ...macs, earlyTtl, ...flags];
+  return Buffer.concat(fields, HANDOVERS.valueBytes);
 }
 
 /** struct flow */

@@ -15,6 +15,7 @@
  * - A host is skipped while it is *gone*, which is from the end of its *grace* (grace.ts).
  *   silent-states.ts says when a former owner is *abandoned*, and so leaves the ring for good.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -37,11 +38,11 @@ import {
 } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
-import type { HandoverTable } from '../../vip/responder.ts';
+import type { HandoverTable, NextHops } from '../../vip/responder.ts';
 import type { VipRole } from './grace.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
-import { ROUTER_LAG_MS, ringOf } from './ring.ts';
+import { nextHopsOf, type RingPosition, ROUTER_LAG_MS, ringOf } from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
@@ -88,9 +89,8 @@ export interface ConnectionHandoverDeps {
 interface Ring {
   readonly link: Link;
   readonly startedAt: Millis;
-  /** The ring's other hosts, in the order in which a packet visits them from here. */
-  others: readonly NodeId[];
-  /** Those of `others` that have given the VIP up in a planned move. */
+  position: RingPosition;
+  /** Those of the ring's other hosts that have given the VIP up in a planned move. */
   released: readonly NodeId[];
   /**
    * Whether the table has all of this host's own connections. False at first if the host may have
@@ -98,15 +98,21 @@ interface Ring {
    */
   isComplete: boolean;
   /**
-   * The MAC to which the kernel forwards the packets of unknown connections. Null while it delivers
-   * them locally. Undefined until the table is complete, while the kernel drops those that come
-   * from clients. Only `#steer` changes this.
+   * Where the kernel forwards the packets of unknown connections. Null while it delivers them
+   * locally. Undefined until the table is complete, while the kernel drops those that come from
+   * clients. Only `#steer` changes this.
    */
-  next: string | null | undefined;
+  next: NextHops | null | undefined;
   /**
    * Set for good if conntrack could not be read, or the table is full. Nothing is forwarded then.
    */
   hasFailed: boolean;
+}
+
+/** A member that has served a VIP although the log has no record of that. */
+interface Unrecorded extends FormerOwner {
+  /** When the member was last known to answer for the VIP. */
+  servedWallMs: number;
 }
 
 /**
@@ -156,7 +162,7 @@ export class ConnectionHandover {
    * VIP. Set by {@link #addUnrecorded}. Cleared when this host leaves the ring, when that member
    * becomes the owner, and by {@link #complete} if forwarding to that member would be unsafe.
    */
-  readonly #displaced = new Map<string, FormerOwner>();
+  readonly #displaced = new Map<string, Unrecorded>();
   /**
    * The state of each record's host, from when this agent first sees the record. A record from
    * before the agent's start counts as `released`. A new record of the same host starts afresh.
@@ -230,7 +236,8 @@ export class ConnectionHandover {
   }
 
   #addUnrecorded(address: string, id: NodeId): void {
-    const record = { id, releasedWallMs: this.#deps.clock.wallNow() };
+    const nowWallMs = this.#deps.clock.wallNow();
+    const record = { id, releasedWallMs: nowWallMs, servedWallMs: nowWallMs };
     this.#displaced.set(address, record);
     this.#states.set(record, id === this.#deps.selfId ? 'adopted' : 'released');
     this.#update(address, true);
@@ -246,7 +253,7 @@ export class ConnectionHandover {
     if (ring === undefined || ring.hasFailed) return true;
     if (this.#deps.clock.now() - ring.startedAt > MAX_PREPARE_MS) return true;
     // A probe may just have found another next hop, which the kernel has not been given yet.
-    return ring.next === this.#nextHop(address, ring);
+    return isDeepStrictEqual(ring.next, this.#nextHops(address, ring));
   }
 
   /**
@@ -277,6 +284,8 @@ export class ConnectionHandover {
    */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
+    const displaced = this.#displaced.get(address);
+    if (displaced?.id === selfId && hasAdopted(address)) displaced.servedWallMs = clock.wallNow();
     const records = this.#formers(address);
     const formers = records.map(({ id }) => id);
     const assignment = this.#state.services?.assignments.get(address);
@@ -288,6 +297,7 @@ export class ConnectionHandover {
       isOwnerLost,
       formers,
       hasAdopted: hasAdopted(address),
+      isUnrecorded: displaced?.id === selfId && records.includes(displaced),
     });
     const known = this.#rings.get(address);
     const isInRing = position !== null;
@@ -295,14 +305,14 @@ export class ConnectionHandover {
     // If the interface was recreated, the kernel's table has its old index or MAC, and is replaced.
     const isNewLink = link && (link.index !== known?.link.index || link.mac !== known.link.mac);
     if ((!isInRing || isNewLink) && this.#rings.delete(address)) table.untrack(address);
-    const isRecorded = owner === this.#displaced.get(address)?.id;
+    const isRecorded = owner === displaced?.id;
     if ((!isInRing && !isOwnerLost) || isRecorded) this.#displaced.delete(address);
     if (!isInRing) return;
     const { others, isLast } = position;
     const released = records
       .filter((it) => it.id !== owner && others.includes(it.id) && this.#stateOf(it) === 'released')
       .map(({ id }) => id);
-    if (known !== undefined && !isNewLink) Object.assign(known, { others, released });
+    if (known !== undefined && !isNewLink) Object.assign(known, { position, released });
     else if (!isLast) {
       // This host is not the last of the ring, so it needs a table in order to forward. The last
       // host needs neither a table nor a running agent: any packet that reaches it belongs to its
@@ -312,7 +322,7 @@ export class ConnectionHandover {
       const isComplete = !(mayBeUsed || formers.includes(selfId) || holds(address));
       const ring = {
         link,
-        others,
+        position,
         released,
         isComplete,
         startedAt: clock.now(),
@@ -362,15 +372,13 @@ export class ConnectionHandover {
 
   /**
    * Returns the log's former owners, plus any member that has served the VIP without a record in
-   * the log (`#displaced`). If that member is this host, it comes first. Another member goes behind
-   * the owners that released the VIP after the member was noticed. The member does not know of
-   * those owners, so if it came ahead of them, it would not pass their packets on.
+   * the log (`#displaced`). That member goes behind the owners that released the VIP after the
+   * member had served it. The member and the host that has heard it thus agree on its place.
    */
   #withUnrecorded(address: string, recorded: readonly FormerOwner[]): readonly FormerOwner[] {
     const displaced = this.#displaced.get(address);
     if (displaced === undefined) return recorded;
-    if (displaced.id === this.#deps.selfId) return [displaced, ...recorded];
-    const at = recorded.findLastIndex((it) => it.releasedWallMs > displaced.releasedWallMs);
+    const at = recorded.findLastIndex((it) => it.releasedWallMs > displaced.servedWallMs);
     return recorded.toSpliced(at + 1, 0, displaced);
   }
 
@@ -418,21 +426,21 @@ export class ConnectionHandover {
   #hopsOf(address: string, ring: Ring): readonly Member[] {
     const { paths, services } = this.#state;
     const vip = services?.allocations.get(address) ?? { address };
-    return ring.others
+    return ring.position.others
       .filter((id) => pathBetween(paths, vip, this.#deps.selfId, id).carriesEstablished)
       .flatMap((id) => memberById(this.#state, id) ?? []);
   }
 
-  /**
-   * The MAC of the first host after this one in the ring that this host can forward to, and that is
-   * not gone. Null if there is no such host.
-   */
-  #nextHop(address: string, ring: Ring): string | null {
+  /** The next hops among the hosts that this host can forward to, and that are not gone. */
+  #nextHops(address: string, ring: Ring): NextHops | null {
     const table = this.#membersOn(ring.link.name);
-    const macs = this.#hopsOf(address, ring).map((member) =>
-      table?.connectionsMacOf(member, this.#roleOf(member.id, ring.released.includes(member.id))),
-    );
-    return macs.find((mac) => mac != null) ?? null;
+    const macs = new Map<NodeId, string>();
+    for (const member of this.#hopsOf(address, ring)) {
+      const role = this.#roleOf(member.id, ring.released.includes(member.id));
+      const mac = table?.connectionsMacOf(member, role);
+      if (mac != null) macs.set(member.id, mac);
+    }
+    return nextHopsOf(ring.position, macs);
   }
 
   #roleOf(id: NodeId, isReleased: boolean): VipRole {
@@ -458,8 +466,8 @@ export class ConnectionHandover {
       needsProbe ||= macs.includes(undefined);
       if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
       if (!ring.isComplete) continue;
-      const next = ring.hasFailed ? null : this.#nextHop(address, ring);
-      if (next === ring.next && !checksKernel) continue;
+      const next = ring.hasFailed ? null : this.#nextHops(address, ring);
+      if (!checksKernel && isDeepStrictEqual(next, ring.next)) continue;
       ring.next = next;
       if (this.#deps.table.forward(address, next) || ring.hasFailed) continue;
       this.#fail(address, ring, 'this host has too many connections to track');
@@ -478,10 +486,10 @@ export class ConnectionHandover {
     for (const [name, rings] of Map.groupBy(this.#rings.values(), ({ link }) => link.name)) {
       const table = this.#membersOn(name);
       if (table === undefined) continue;
-      const ids = new Set(rings.flatMap(({ others }) => others));
+      const ids = new Set(rings.flatMap(({ position }) => position.others));
       const members = this.#state.members.filter(({ id }) => ids.has(id));
       const servingIds = new Set(
-        rings.flatMap(({ others, released }) => others.filter((id) => !released.includes(id))),
+        rings.flatMap((it) => it.position.others.filter((id) => !it.released.includes(id))),
       );
       const roleOf = (id: NodeId): VipRole => this.#roleOf(id, !servingIds.has(id));
       const unknown = members.filter(({ id }) => table.macOf(id) === undefined);

@@ -83,7 +83,13 @@ test('an entry is listed exactly under its current address, phase and basis', ()
   );
 });
 
-const moved = { owner: 'n3', formers: ['n2', 'n1'], isOwnerLost: false, hasAdopted: false };
+const moved = {
+  owner: 'n3',
+  formers: ['n2', 'n1'],
+  isOwnerLost: false,
+  hasAdopted: false,
+  isUnrecorded: false,
+};
 
 test('a ring leads from the owner through the former owners, and back', () => {
   assert.deepEqual(
@@ -112,6 +118,7 @@ test('a ring is short, visits no host twice, and never leads to this host', () =
     formers: fc.array(id),
     isOwnerLost: fc.boolean(),
     hasAdopted: fc.boolean(),
+    isUnrecorded: fc.boolean(),
   });
   fc.assert(
     fc.property(facts, (it) => {
