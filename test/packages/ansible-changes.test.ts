@@ -168,3 +168,9 @@ test('a change that interrupts clients needs holdfast_allow_interruption', async
 test('a second run changes nothing', async () => {
   assert.deepEqual((await ansible.must(play())).changes, [0, 0, 0]);
 });
+
+test('a lower holdfast_version takes the cluster back to the previous release', async () => {
+  variables.holdfast_version = latestRelease.version;
+  await withoutHarm(() => ansible.must(play()));
+  assert.deepEqual(new Set(await runningVersions()), new Set([latestRelease.version]));
+});
