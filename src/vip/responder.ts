@@ -50,7 +50,8 @@ export interface NextHops {
   readonly next: string;
   /**
    * Up to two hosts that follow `next`, in order. A packet that comes from `next`, or from one of
-   * these, goes to the host that follows its sender, if there is one.
+   * these, goes to the host that follows its sender, if there is one. To reach the second of these,
+   * it must have been passed on at least twice.
    */
   readonly later?: readonly string[];
   /**

@@ -22,7 +22,9 @@ export function chosenHop(
   sender: string,
 ): string {
   if (early !== undefined && made <= early.maxHops && sender !== early.mac) return early.mac;
-  return later[[next, ...later].indexOf(sender)] ?? next;
+  const [second, third] = later;
+  if (sender === next) return second ?? next;
+  return sender === second && made >= 2 ? (third ?? next) : next;
 }
 
 export class FakeHandovers implements HandoverTable {

@@ -43,7 +43,8 @@ static __always_inline __u64 next_in_ring(struct __sk_buff *skb, const struct ha
     return early;
   if (second && sender == next)
     return second;
-  return third && sender == second ? third : next;
+  /* A packet that has made only one hop has not visited `next`. Its sender has adopted the VIP. */
+  return third && sender == second && ttl < MIN_TTL + MAX_HOPS - 1 ? third : next;
 }
 
 /*

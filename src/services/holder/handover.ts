@@ -15,7 +15,6 @@
  * - A host is skipped while it is *gone*, which is from the end of its *grace* (grace.ts).
  *   silent-states.ts says when a former owner is *abandoned*, and so leaves the ring for good.
  */
-import { isDeepStrictEqual } from 'node:util';
 import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
@@ -42,8 +41,9 @@ import type { HandoverTable, NextHops } from '../../vip/responder.ts';
 import type { VipRole } from './grace.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
-import { nextHopsOf, type RingPosition, ROUTER_LAG_MS, ringOf } from './ring.ts';
+import { areSameHops, nextHopsOf, type RingPosition, ROUTER_LAG_MS, ringOf } from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
+import { FIRST, type Place, placeAfterYield, withUnrecorded } from './unrecorded.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 500;
@@ -111,8 +111,7 @@ interface Ring {
 
 /** A member that has served a VIP although the log has no record of that. */
 interface Unrecorded extends FormerOwner {
-  /** When the member was last known to answer for the VIP. */
-  servedWallMs: number;
+  place: Place;
 }
 
 /**
@@ -237,9 +236,11 @@ export class ConnectionHandover {
 
   #addUnrecorded(address: string, id: NodeId): void {
     const nowWallMs = this.#deps.clock.wallNow();
-    const record = { id, releasedWallMs: nowWallMs, servedWallMs: nowWallMs };
+    const isOwn = id === this.#deps.selfId;
+    const place = isOwn ? FIRST : { servedWallMs: nowWallMs };
+    const record = { id, releasedWallMs: nowWallMs, place };
     this.#displaced.set(address, record);
-    this.#states.set(record, id === this.#deps.selfId ? 'adopted' : 'released');
+    this.#states.set(record, isOwn ? 'adopted' : 'released');
     this.#update(address, true);
     this.#steer([address]);
   }
@@ -253,7 +254,7 @@ export class ConnectionHandover {
     if (ring === undefined || ring.hasFailed) return true;
     if (this.#deps.clock.now() - ring.startedAt > MAX_PREPARE_MS) return true;
     // A probe may just have found another next hop, which the kernel has not been given yet.
-    return isDeepStrictEqual(ring.next, this.#nextHops(address, ring));
+    return areSameHops(ring.next, this.#nextHops(address, ring));
   }
 
   /**
@@ -284,12 +285,16 @@ export class ConnectionHandover {
    */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
+    const { services } = this.#state;
+    const assignment = services?.assignments.get(address);
+    const owner = assignment?.revoked === false ? assignment.owner : null;
     const displaced = this.#displaced.get(address);
-    if (displaced?.id === selfId && hasAdopted(address)) displaced.servedWallMs = clock.wallNow();
+    if (displaced?.id === selfId && !hasAdopted(address)) {
+      const recorded = services?.formerOwners?.get(address) ?? [];
+      displaced.place = placeAfterYield(displaced.place, owner, recorded, clock.wallNow());
+    }
     const records = this.#formers(address);
     const formers = records.map(({ id }) => id);
-    const assignment = this.#state.services?.assignments.get(address);
-    const owner = assignment?.revoked === false ? assignment.owner : null;
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
     const position = ringOf({
       selfId,
@@ -297,7 +302,7 @@ export class ConnectionHandover {
       isOwnerLost,
       formers,
       hasAdopted: hasAdopted(address),
-      isUnrecorded: displaced?.id === selfId && records.includes(displaced),
+      unrecordedAt: displaced === undefined ? -1 : records.indexOf(displaced),
     });
     const known = this.#rings.get(address);
     const isInRing = position !== null;
@@ -362,24 +367,14 @@ export class ConnectionHandover {
     const { clock, selfId } = this.#deps;
     const nowWallMs = clock.wallNow();
     const recorded = services?.formerOwners?.get(address) ?? [];
-    return this.#withUnrecorded(address, recorded).filter((former) => {
+    const displaced = this.#displaced.get(address);
+    const all = displaced ? withUnrecorded(recorded, displaced, displaced.place) : recorded;
+    return all.filter((former) => {
       const state = this.#states.get(former);
       const isOutstaying = former.id === selfId && isRecent(former, nowWallMs - OUTSTAY_MS);
       const isCurrent = isRecent(former, nowWallMs) || isOutstaying;
       return isCurrent && state !== 'abandoned' && state !== 'owner-lost';
     });
-  }
-
-  /**
-   * Returns the log's former owners, plus any member that has served the VIP without a record in
-   * the log (`#displaced`). That member goes behind the owners that released the VIP after the
-   * member had served it. The member and the host that has heard it thus agree on its place.
-   */
-  #withUnrecorded(address: string, recorded: readonly FormerOwner[]): readonly FormerOwner[] {
-    const displaced = this.#displaced.get(address);
-    if (displaced === undefined) return recorded;
-    const at = recorded.findLastIndex((it) => it.releasedWallMs > displaced.servedWallMs);
-    return recorded.toSpliced(at + 1, 0, displaced);
   }
 
   #linkOf(address: string): Link | undefined {
@@ -440,7 +435,19 @@ export class ConnectionHandover {
       const mac = table?.connectionsMacOf(member, role);
       if (mac != null) macs.set(member.id, mac);
     }
-    return nextHopsOf(ring.position, macs);
+    const { others, previous } = ring.position;
+    const isBlocked = previous !== undefined && !this.#ownerReachesAll(address, ring);
+    return nextHopsOf(isBlocked ? { others } : ring.position, macs);
+  }
+
+  /** If not, a packet that follows the previous order could miss a host after the owner. */
+  #ownerReachesAll(address: string, { position }: Ring): boolean {
+    const { paths, services } = this.#state;
+    const vip = services?.allocations.get(address) ?? { address };
+    const owner = services?.assignments.get(address)?.owner ?? '';
+    return position.others.every(
+      (id) => id === owner || pathBetween(paths, vip, owner, id).carriesEstablished,
+    );
   }
 
   #roleOf(id: NodeId, isReleased: boolean): VipRole {
@@ -467,7 +474,7 @@ export class ConnectionHandover {
       if (macs.includes(null)) delayMs = PROBE_SILENT_MS;
       if (!ring.isComplete) continue;
       const next = ring.hasFailed ? null : this.#nextHops(address, ring);
-      if (!checksKernel && isDeepStrictEqual(next, ring.next)) continue;
+      if (!checksKernel && areSameHops(ring.next, next)) continue;
       ring.next = next;
       if (this.#deps.table.forward(address, next) || ring.hasFailed) continue;
       this.#fail(address, ring, 'this host has too many connections to track');

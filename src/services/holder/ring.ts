@@ -38,8 +38,8 @@ export interface RingFacts {
   readonly formers: readonly NodeId[];
   /** Whether this host holds the VIP without an assignment. */
   readonly hasAdopted: boolean;
-  /** Whether this host has its own record of an adoption, even of one that has ended. */
-  readonly isUnrecorded: boolean;
+  /** The index in `formers` of a record that is not in the log (unrecorded.ts), or -1. */
+  readonly unrecordedAt: number;
 }
 
 export interface RingPosition {
@@ -64,31 +64,51 @@ export interface RingPosition {
 
 /** This host's position in the ring; null if the host is not in the ring, or is alone in it. */
 export function ringOf(facts: RingFacts): RingPosition | null {
-  const { selfId, owner, isOwnerLost, formers, hasAdopted, isUnrecorded } = facts;
-  const orderOf = (hosts: readonly (NodeId | null)[]): readonly NodeId[] =>
-    [...new Set(hosts)]
-      .filter((id): id is NodeId => id !== null && !(isOwnerLost && id === owner))
-      .slice(0, MAX_FORMER_OWNERS);
-  const adopter = hasAdopted && formers.includes(selfId) ? selfId : null;
-  const ids = orderOf([adopter, owner, ...formers]);
+  const { selfId, owner, formers, hasAdopted, unrecordedAt } = facts;
+  const isHolding = hasAdopted && formers.includes(selfId);
+  const ids = orderOf(facts, [isHolding ? selfId : null, owner, ...formers]);
   const at = ids.indexOf(selfId);
   if (at < 0 || ids.length < 2) return null;
-  // A returning owner's record keeps its place, so the records still show the previous order.
-  // An adopter that has yielded was ahead of the owner, which has no record for that.
-  const wasAhead = isUnrecorded && formers[0] === selfId;
-  const before = orderOf(wasAhead ? [selfId, owner, ...formers] : formers);
-  const wasAt = before.indexOf(selfId);
-  const ownerWasAt = owner === null ? -1 : before.indexOf(owner);
-  const hasReturned = ownerWasAt > 0 && ownerWasAt < before.length - 1;
-  const isOvertaken = hasReturned && adopter === null && wasAt >= 0 && wasAt < ownerWasAt;
   const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
-  const onward = others.slice(0, ids.length - at);
+  const position = { others, isLast: at === ids.length - 1 };
+  const isAdopter = formers[unrecordedAt] === selfId;
+  if (!isAdopter && ids.length < 3) return position;
+  const before = previousOrder(facts);
+  const wasAt = before.indexOf(selfId);
+  const isOvertaken = !isHolding && wasAt >= 0 && wasAt < before.indexOf(owner ?? '');
+  const followsSender = isAdopter || (owner === selfId && wasAt >= 0);
   return {
-    others,
-    isLast: at === ids.length - 1,
-    ...((isUnrecorded || (hasReturned && owner === selfId)) && { onward }),
+    ...position,
+    ...(followsSender && { onward: others.slice(0, ids.length - at) }),
     ...(isOvertaken && { previous: { hops: wasAt, behind: before.slice(wasAt + 1) } }),
   };
+}
+
+function orderOf(
+  { owner, isOwnerLost }: RingFacts,
+  hosts: readonly (NodeId | null)[],
+): readonly NodeId[] {
+  const ids: NodeId[] = [];
+  for (const id of hosts) {
+    const isLeftOut = id === null || ids.includes(id) || (isOwnerLost && id === owner);
+    if (!isLeftOut && ids.length < MAX_FORMER_OWNERS) ids.push(id);
+  }
+  return ids;
+}
+
+/**
+ * The ring before the VIP returned to its owner, whose record has kept its place. Empty unless the
+ * owner was in the middle of that ring.
+ */
+function previousOrder(facts: RingFacts): readonly NodeId[] {
+  const { selfId, owner, formers, unrecordedAt } = facts;
+  // An adopter was ahead of the owner, although no record says so.
+  const wasAhead = unrecordedAt === 0 && formers[0] === selfId;
+  const before = orderOf(facts, wasAhead ? [selfId, owner, ...formers] : formers);
+  const ownerAt = before.indexOf(owner ?? '');
+  // The owner may not know of an unrecorded host, and then takes itself for the last one.
+  const isRecorded = (id: NodeId): boolean => formers.lastIndexOf(id) !== unrecordedAt;
+  return ownerAt > 0 && before.slice(ownerAt + 1).some(isRecorded) ? before : [];
 }
 
 /**
@@ -97,12 +117,14 @@ export function ringOf(facts: RingFacts): RingPosition | null {
  * @param macs has the hosts that this host can forward to, and that are not gone
  */
 export function nextHopsOf(
-  { others, onward = [], previous }: RingPosition,
+  { others, onward = [], previous }: Omit<RingPosition, 'isLast'>,
   macs: ReadonlyMap<NodeId, string>,
 ): NextHops | null {
-  const macsOf = (ids: readonly NodeId[]): string[] => ids.flatMap((id) => macs.get(id) ?? []);
+  const macsOf = (ids: readonly NodeId[]): string[] =>
+    ids.map((id) => macs.get(id)).filter((mac) => mac !== undefined);
   const [next] = macsOf(others);
   if (next === undefined) return null;
+  if (onward.length === 0 && previous === undefined) return { next };
   const later = macsOf(onward).slice(1);
   const [mac = next] = macsOf(previous?.behind ?? []);
   return {
@@ -110,4 +132,11 @@ export function nextHopsOf(
     ...(later.length > 0 && { later }),
     ...(previous !== undefined && mac !== next && { early: { mac, maxHops: previous.hops } }),
   };
+}
+
+/** `a` is undefined while the kernel has not been given any next hops. */
+export function areSameHops(a: NextHops | null | undefined, b: NextHops | null): boolean {
+  if (a == null || b === null) return a === b;
+  const isSameEarly = a.early?.mac === b.early?.mac && a.early?.maxHops === b.early?.maxHops;
+  return a.next === b.next && a.later?.join() === b.later?.join() && isSameEarly;
 }

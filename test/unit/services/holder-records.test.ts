@@ -88,7 +88,7 @@ const moved = {
   formers: ['n2', 'n1'],
   isOwnerLost: false,
   hasAdopted: false,
-  isUnrecorded: false,
+  unrecordedAt: -1,
 };
 
 test('a ring leads from the owner through the former owners, and back', () => {
@@ -118,7 +118,7 @@ test('a ring is short, visits no host twice, and never leads to this host', () =
     formers: fc.array(id),
     isOwnerLost: fc.boolean(),
     hasAdopted: fc.boolean(),
-    isUnrecorded: fc.boolean(),
+    unrecordedAt: fc.integer({ min: -1, max: 3 }),
   });
   fc.assert(
     fc.property(facts, (it) => {

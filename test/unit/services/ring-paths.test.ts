@@ -5,8 +5,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
-import { MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
+import { type FormerOwner, MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
 import { nextHopsOf, ringOf } from '../../../src/services/holder/ring.ts';
+import { FIRST, placeAfterYield, withUnrecorded } from '../../../src/services/holder/unrecorded.ts';
 import type { NextHops } from '../../../src/vip/responder.ts';
 import { chosenHop } from '../../conformance/fake-responder.ts';
 import type { SegmentHost } from './segment.ts';
@@ -26,6 +27,10 @@ function pathFrom(entry: string, hopsOf: HopsOf): readonly string[] {
   return path;
 }
 
+function hopsAmong(hosts: readonly SegmentHost[]): HopsOf {
+  return (mac) => hosts.find((it) => it.mac === mac)?.responder.handovers.hops.get(vip);
+}
+
 function assertVisits(path: readonly string[], hosts: readonly string[], situation: string): void {
   const missed = hosts.filter((host) => !path.includes(host));
   assert.deepEqual(missed, [], `${situation}: the path is ${path.join(', ')}`);
@@ -41,7 +46,7 @@ interface Log {
 
 /** The last host of a ring has no table, unless it has kept one. This takes the worse case. */
 function hopsIn({ owner, formers }: Log, selfId: string, gone: string | null): NextHops | null {
-  const flags = { isOwnerLost: false, hasAdopted: false, isUnrecorded: false };
+  const flags = { isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
   const position = ringOf({ selfId, owner, formers, ...flags });
   const hasKeptTable = formers.slice(0, -1).includes(selfId);
   if (position === null || (position.isLast && !hasKeptTable)) return null;
@@ -113,6 +118,53 @@ test('a packet visits every former owner if the hosts do not recognize their sen
   }
 });
 
+test('an owner that has returned does not take an adopter for a later host of its ring', () => {
+  const log = { owner: 'n2', formers: ['n4', 'n3', 'n2', 'n1'] };
+  const adopter = ringOf({
+    ...log,
+    selfId: 'n3',
+    formers: ['n3', ...log.formers],
+    isOwnerLost: false,
+    hasAdopted: true,
+    unrecordedAt: 0,
+  });
+  const own = nextHopsOf(defined(adopter, 'a ring'), new Map(ids.map((id) => [id, id])));
+  const path = pathFrom('n3', (id) => (id === 'n3' ? own : hopsIn(log, id, null)));
+  assertVisits(path, ids, 'n3 has adopted the VIP');
+});
+
+test('a packet is not led to a returned owner that may take itself for the last host', () => {
+  const facts = { selfId: 'n1', owner: 'n3', isOwnerLost: false, hasAdopted: false };
+  const formers = ['n4', 'n1', 'n3', 'n2'];
+  assert.ok(ringOf({ ...facts, formers, unrecordedAt: -1 })?.previous);
+  assert.equal(ringOf({ ...facts, formers, unrecordedAt: 3 })?.previous, undefined);
+});
+
+test('an adopter goes only behind an owner that has released the VIP after its yield', () => {
+  const orderAfter = (owner: string, recorded: readonly FormerOwner[]): string => {
+    const yielded = placeAfterYield(FIRST, 'n1', [], 1_000);
+    const place = placeAfterYield(yielded, owner, recorded, 2_000);
+    const own = { id: 'adopter', releasedWallMs: 0 };
+    return `${withUnrecorded(recorded, own, place).map(({ id }) => id)}`;
+  };
+  const at = (id: string, releasedWallMs: number): FormerOwner => ({ id, releasedWallMs });
+  assert.equal(orderAfter('n3', [at('n1', 1_500), at('n2', 0)]), 'n1,adopter,n2');
+  assert.equal(orderAfter('n3', [at('n1', 500), at('n2', 0)]), 'adopter,n1,n2', 'a failover');
+  assert.equal(orderAfter('n1', [at('n2', 1_500), at('n1', 1_500)]), 'adopter,n2,n1', 'renewals');
+});
+
+test('a packet is not led to a returned owner that cannot reach the last host', async () => {
+  const { segment, cluster, first, second } = await begin({ hasOneOwner: true });
+  const third = defined(cluster.hosts[2], 'a host');
+  for (const host of [second, third, second]) {
+    cluster.move(vip, host);
+    await segment.run(500);
+  }
+  assert.equal(pathFrom(third.mac, hopsAmong(cluster.hosts))[1], second.mac);
+  cluster.block(first, second);
+  assert.equal(pathFrom(third.mac, hopsAmong(cluster.hosts))[1], first.mac);
+});
+
 /** Each list has the holders before the sole voter, which is host 0, the oldest first. */
 for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3, 2]]) {
   for (const following of [1, 2, 3]) {
@@ -121,10 +173,8 @@ for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3
       const hostAt = (at: number): SegmentHost => defined(cluster.hosts[at], 'a host');
       const served = [first, ...earlier.map(hostAt)];
       const check = (entry: SegmentHost, when: string): void => {
-        const hopsOf: HopsOf = (mac) =>
-          cluster.hosts.find((it) => it.mac === mac)?.responder.handovers.hops.get(vip);
         const macs = served.map(({ mac }) => mac);
-        assertVisits(pathFrom(entry.mac, hopsOf), macs, when);
+        assertVisits(pathFrom(entry.mac, hopsAmong(cluster.hosts)), macs, when);
       };
       for (const host of earlier.length > 0 ? [...earlier.map(hostAt), first] : []) {
         cluster.move(vip, host);

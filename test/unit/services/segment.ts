@@ -9,6 +9,7 @@ import {
   recordOf,
   revocationStamp,
 } from '../../../src/cluster/state/former-owners.ts';
+import { linkPaths } from '../../../src/cluster/state/link-test.ts';
 import { type Allocation, noServices } from '../../../src/cluster/state/services.ts';
 import { type ClusterState, emptyState, type Member } from '../../../src/cluster/state/state.ts';
 import { decodeArp } from '../../../src/vip/arp.ts';
@@ -329,6 +330,17 @@ export class SegmentCluster {
   drain({ id }: SegmentHost): void {
     const members = this.#base.members.map((it) => (it.id === id ? { ...it, draining: true } : it));
     this.#base = { ...this.#base, members };
+    this.#publish();
+  }
+
+  /** As if the link self-test had found that no forwarded packet passes between the two. */
+  block(...pair: readonly [SegmentHost, SegmentHost]): void {
+    const isInPair = (id: string): boolean => pair.some((it) => it.id === id);
+    const ids = this.hosts.map(({ id }) => id);
+    const paths = linkPaths(['p/IPv4'], ids, (from, to) =>
+      isInPair(from) && isInPair(to) ? 'source' : 'passed',
+    );
+    this.#base = { ...this.#base, paths: [paths] };
     this.#publish();
   }
 
