@@ -9,6 +9,7 @@ import {
   type ConnectionHandoverDeps,
 } from '../../../src/services/holder/handover.ts';
 import type { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
+import type { NextHops } from '../../../src/vip/responder.ts';
 
 const vip = '10.0.0.200';
 const otherMac = '02:00:00:00:00:02';
@@ -65,8 +66,8 @@ function begin(macOf: () => string | undefined) {
           endDump = resolve;
           failDump = reject;
         }),
-      forward(_address: string, mac: string | null) {
-        next = mac;
+      forward(_address: string, hops: NextHops | null) {
+        next = hops?.next ?? null;
         return true;
       },
     },
