@@ -48,17 +48,23 @@ export interface HandoverLink {
 /** The MACs to which a host passes the packets of connections that it does not serve. */
 export interface NextHops {
   readonly next: string;
-  /**
-   * Up to two hosts that follow `next`, in order. A packet that comes from `next`, or from one of
-   * these, goes to the host that follows its sender, if there is one. To reach the second of these,
-   * it must have been passed on at least twice.
-   */
-  readonly later?: readonly string[];
-  /**
-   * A packet that members have passed on at most `maxHops` times goes to `mac` instead, unless it
-   * comes from there.
-   */
-  readonly early?: { readonly mac: string; readonly maxHops: number };
+  /** A packet that comes from `next` goes here instead. */
+  readonly second?: string;
+  /** Takes precedence over both. */
+  readonly exception?: HopException<string>;
+}
+
+/**
+ * Another way for the packets that members have passed on at most `maxHops` times. `Host` is a MAC,
+ * or a member's ID.
+ */
+export interface HopException<Host> {
+  /** The limit for the packets that come from this host. */
+  readonly from?: { readonly host: Host; readonly maxHops: number };
+  /** The limit for all other packets. Without it, they are no exception. */
+  readonly maxHops?: number;
+  /** Null drops the packets. */
+  readonly to: Host | null;
 }
 
 /**

@@ -15,16 +15,18 @@ import type {
   SpreadTable,
 } from '../../src/vip/responder.ts';
 
-/** The MAC to which the responder passes a packet, after members have passed it on `made` times. */
+/**
+ * The MAC to which the responder passes a packet, after members have passed it on `made` times.
+ * Null if it drops the packet.
+ */
 export function chosenHop(
-  { next, later = [], early }: NextHops,
+  { next, second = next, exception }: NextHops,
   made: number,
   sender: string,
-): string {
-  if (early !== undefined && made <= early.maxHops && sender !== early.mac) return early.mac;
-  const [second, third] = later;
-  if (sender === next) return second ?? next;
-  return sender === second && made >= 2 ? (third ?? next) : next;
+): string | null {
+  const limit = exception?.from?.host === sender ? exception.from : exception;
+  if (exception !== undefined && made <= (limit?.maxHops ?? -1)) return exception.to;
+  return sender === next ? second : next;
 }
 
 export class FakeHandovers implements HandoverTable {

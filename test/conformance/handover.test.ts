@@ -75,8 +75,8 @@ for (const { vip, client, ttlAt } of families) {
     return frame;
   };
 
-  /** The frames that go to the host `to`. The reply to a probe marks the end of the wait. */
-  const passedTo = async (to: string, frames: readonly Buffer[]): Promise<Buffer[]> => {
+  /** The frames that the host sends. The reply to a probe marks the end of the wait. */
+  const sentAfter = async (frames: readonly Buffer[]): Promise<Buffer[]> => {
     wire.take();
     for (const frame of [...frames, probeCodec.question(HOST, peerMac)]) wire.send(frame);
     const seen: Buffer[] = [];
@@ -85,9 +85,12 @@ for (const { vip, client, ttlAt } of families) {
       return seen.some((frame) => answerKind(HOST, frame) !== null);
     };
     await until(hasReply, { what: "the host's own reply" });
-    return seen.filter((frame) => frame.subarray(0, 6).equals(parseMac(to)));
+    return seen;
   };
-  const passedOn = (...frames: Buffer[]): Promise<Buffer[]> => passedTo(NEXT, frames);
+  const isFor = (host: string, frame: Buffer): boolean =>
+    frame.subarray(0, 6).equals(parseMac(host));
+  const passedOn = async (...frames: Buffer[]): Promise<Buffer[]> =>
+    (await sentAfter(frames)).filter((frame) => isFor(NEXT, frame));
 
   const begin = (): void =>
     withRights(UNIT_RIGHTS, () => {
@@ -108,22 +111,27 @@ for (const { vip, client, ttlAt } of families) {
 
   test(`${vip}: the sender and the hops made choose among the next hosts, as in the fake`, async () => {
     begin();
-    const [second, third, early] = ['02:00:00:00:00:02', '02:00:00:00:00:03', '02:00:00:00:00:04'];
-    const hosts = [NEXT, second, third, early];
+    const [second, other] = ['02:00:00:00:00:02', '02:00:00:00:00:03'];
+    const hosts = [NEXT, second, other];
     for (const hops of [
       { next: NEXT },
-      { next: NEXT, later: [second] },
-      { next: NEXT, later: [second, third] },
-      { next: NEXT, early: { mac: early, maxHops: 0 } },
-      { next: NEXT, later: [second, third], early: { mac: early, maxHops: 1 } },
+      { next: NEXT, second },
+      { next: NEXT, exception: { maxHops: 0, to: other } },
+      { next: NEXT, exception: { from: { host: other, maxHops: 1 }, to: null } },
+      { next: NEXT, second, exception: { from: { host: NEXT, maxHops: 1 }, maxHops: 2, to: null } },
+      { next: NEXT, second, exception: { from: { host: second, maxHops: 3 }, to: null } },
     ]) {
       handovers.forward(vip, hops);
       for (const sender of [peerMac, ...hosts]) {
         for (const [made, ttl] of [64, 15, 14, 13].entries()) {
           const frame = segment(2, ACK, ttl);
           frame.set(parseMac(sender), 6);
-          const passed = await passedTo(chosenHop(hops, made, sender), [frame]);
-          assert.equal(passed.length, 1, JSON.stringify({ hops, sender, made }));
+          const sent = await sentAfter([frame]);
+          assert.deepEqual(
+            hosts.filter((host) => sent.some((it) => isFor(host, it))),
+            hosts.filter((host) => host === chosenHop(hops, made, sender)),
+            JSON.stringify({ hops, sender, made }),
+          );
         }
       }
     }

@@ -21,12 +21,17 @@ struct handover {
   __u64 own_mac;
   /* The next host of the ring. 0 only records connections. */
   __u64 next_mac;
-  /* The two hosts after that one, or 0. See next_in_ring() in handover.h. */
+  /* Where a packet goes that comes from the next host, or 0. */
   __u64 second_mac;
-  __u64 third_mac;
-  /* Where a packet goes instead if its TTL is at least `early_ttl`, or 0. */
-  __u64 early_mac;
-  __u64 early_ttl;
+  /*
+   * The packets with at least this TTL are an exception. Those from the host `sender_mac` have their
+   * own limit. With a limit of 0, no packet is.
+   */
+  __u64 exception_ttl;
+  __u64 sender_mac;
+  __u64 sender_ttl;
+  /* Where those packets go. 0 drops them. */
+  __u64 exception_mac;
   __u64 is_spread;
   /* For a ring: set once `flows` has the host's older connections, and `next_mac` is chosen. */
   __u64 is_steered;

@@ -27,24 +27,21 @@ static __always_inline bool must_wait(const struct handover *handover, const str
 }
 
 /*
- * While a VIP returns to a host in the middle of its ring, the members change their order one by
- * one, and clients send to either holder. Two exceptions then lead each packet past every host.
- * They are unused in other rings, and services/holder/ring.ts explains them.
+ * The MAC for a packet that would usually go to `next`, or 0 to drop it. Both rules serve rings
+ * whose hosts may disagree about the order. services/holder/ring.ts and reordering.ts explain them.
  */
 static __always_inline __u64 next_in_ring(struct __sk_buff *skb, const struct handover *handover,
                                           __u64 ttl, __u64 next) {
-  __u64 early = opaque(handover->early_mac);
   __u64 second = opaque(handover->second_mac);
-  __u64 third = opaque(handover->third_mac);
-  if (!(early | second))
+  __u64 exception_ttl = opaque(handover->exception_ttl);
+  __u64 sender_ttl = opaque(handover->sender_ttl);
+  if (!(second | exception_ttl | sender_ttl))
     return next;
   __u64 sender = load_source_mac(skb);
-  if (early && ttl >= handover->early_ttl && sender != early)
-    return early;
-  if (second && sender == next)
-    return second;
-  /* A packet that has made only one hop has not visited `next`. Its sender has adopted the VIP. */
-  return third && sender == second && ttl < MIN_TTL + MAX_HOPS - 1 ? third : next;
+  __u64 limit = sender == handover->sender_mac ? sender_ttl : exception_ttl;
+  if (limit && ttl >= limit)
+    return handover->exception_mac;
+  return second && sender == next ? second : next;
 }
 
 /*
@@ -89,5 +86,5 @@ static __always_inline int hand_over(struct __sk_buff *skb, const struct ip_info
   if (!hop.mac)
     return if_unknown;
   hop.mac = next_in_ring(skb, handover, ttl, hop.mac);
-  return pass_on(skb, handover, &packet, hop);
+  return hop.mac ? pass_on(skb, handover, &packet, hop) : TC_ACT_SHOT;
 }

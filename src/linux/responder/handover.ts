@@ -40,7 +40,7 @@ const HANDOVERS: MapShape = {
   type: MapType.hash,
   name: 'holdfast_moved',
   keyBytes: KEY_BYTES,
-  valueBytes: 96,
+  valueBytes: 104,
   maxEntries: 4_352,
   growsOnDemand: true,
 };
@@ -61,7 +61,7 @@ const RECENT: MapShape = {
 };
 
 /** Offsets in struct handover. */
-const [OPENED, CLOSED] = [80, 88];
+const [OPENED, CLOSED] = [88, 96];
 /** MIN_TTL + MAX_HOPS in handover.h: the lowest TTL of a packet that no member has passed on. */
 const CLIENT_TTL = 16;
 /** The unit of time in `flows`. */
@@ -297,11 +297,20 @@ function recencyOf(connection: Listed): number {
 
 /** struct handover. `hops` is absent until the next hop has been chosen. */
 function entryOf({ id, link, isSpread }: Tracked, hops?: NextHops | null): Buffer {
-  const { next, later: [second, third] = [], early } = hops ?? {};
-  const macs = [link.mac, next, second, third, early?.mac].map((mac) => macKey(mac ?? ''));
-  const earlyTtl = u64(CLIENT_TTL - (early?.maxHops ?? 0));
-  const flags = [isSpread, hops !== undefined].map((flag) => u64(Number(flag)));
-  const fields = [u64(id), u64(link.index), ...macs, earlyTtl, ...flags];
+  const { next, second, exception } = hops ?? {};
+  const keyOf = (mac: string | null | undefined): Uint8Array => macKey(mac ?? '');
+  const ttlOf = (made: number | undefined): Buffer =>
+    u64(made === undefined ? 0 : CLIENT_TTL - made);
+  const fields = [
+    u64(id),
+    u64(link.index),
+    ...[link.mac, next, second].map(keyOf),
+    ttlOf(exception?.maxHops),
+    keyOf(exception?.from?.host),
+    ttlOf(exception?.from?.maxHops),
+    keyOf(exception?.to),
+    ...[isSpread, hops !== undefined].map((flag) => u64(Number(flag))),
+  ];
   return Buffer.concat(fields, HANDOVERS.valueBytes);
 }
 

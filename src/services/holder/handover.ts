@@ -41,9 +41,16 @@ import type { HandoverTable, NextHops } from '../../vip/responder.ts';
 import type { VipRole } from './grace.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
-import { areSameHops, nextHopsOf, type RingPosition, ROUTER_LAG_MS, ringOf } from './ring.ts';
+import { Reordering } from './reordering.ts';
+import {
+  areSameHops,
+  nextHopsOf,
+  type RingPosition,
+  ROUTER_LAG_MS,
+  ringOf,
+  withUnrecorded,
+} from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
-import { FIRST, type Place, placeAfterYield, withUnrecorded } from './unrecorded.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
 const PROBE_EVERY_MS: Millis = 500;
@@ -90,6 +97,7 @@ interface Ring {
   readonly link: Link;
   readonly startedAt: Millis;
   position: RingPosition;
+  readonly reordering: Reordering;
   /** Those of the ring's other hosts that have given the VIP up in a planned move. */
   released: readonly NodeId[];
   /**
@@ -107,11 +115,6 @@ interface Ring {
    * Set for good if conntrack could not be read, or the table is full. Nothing is forwarded then.
    */
   hasFailed: boolean;
-}
-
-/** A member that has served a VIP although the log has no record of that. */
-interface Unrecorded extends FormerOwner {
-  place: Place;
 }
 
 /**
@@ -161,7 +164,7 @@ export class ConnectionHandover {
    * VIP. Set by {@link #addUnrecorded}. Cleared when this host leaves the ring, when that member
    * becomes the owner, and by {@link #complete} if forwarding to that member would be unsafe.
    */
-  readonly #displaced = new Map<string, Unrecorded>();
+  readonly #displaced = new Map<string, FormerOwner>();
   /**
    * The state of each record's host, from when this agent first sees the record. A record from
    * before the agent's start counts as `released`. A new record of the same host starts afresh.
@@ -235,12 +238,9 @@ export class ConnectionHandover {
   }
 
   #addUnrecorded(address: string, id: NodeId): void {
-    const nowWallMs = this.#deps.clock.wallNow();
-    const isOwn = id === this.#deps.selfId;
-    const place = isOwn ? FIRST : { servedWallMs: nowWallMs };
-    const record = { id, releasedWallMs: nowWallMs, place };
+    const record = { id, releasedWallMs: this.#deps.clock.wallNow() };
     this.#displaced.set(address, record);
-    this.#states.set(record, isOwn ? 'adopted' : 'released');
+    this.#states.set(record, id === this.#deps.selfId ? 'adopted' : 'released');
     this.#update(address, true);
     this.#steer([address]);
   }
@@ -285,14 +285,9 @@ export class ConnectionHandover {
    */
   #update(address: string, mayHaveConnections: boolean): void {
     const { clock, selfId, table, holds, hasAdopted } = this.#deps;
-    const { services } = this.#state;
-    const assignment = services?.assignments.get(address);
+    const assignment = this.#state.services?.assignments.get(address);
     const owner = assignment?.revoked === false ? assignment.owner : null;
     const displaced = this.#displaced.get(address);
-    if (displaced?.id === selfId && !hasAdopted(address)) {
-      const recorded = services?.formerOwners?.get(address) ?? [];
-      displaced.place = placeAfterYield(displaced.place, owner, recorded, clock.wallNow());
-    }
     const records = this.#formers(address);
     const formers = records.map(({ id }) => id);
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
@@ -328,6 +323,7 @@ export class ConnectionHandover {
       const ring = {
         link,
         position,
+        reordering: new Reordering(selfId),
         released,
         isComplete,
         startedAt: clock.now(),
@@ -338,6 +334,8 @@ export class ConnectionHandover {
       this.#rings.set(address, ring);
       if (!isComplete) void this.#complete(address, ring);
     }
+    if (owner !== null || hasAdopted(address))
+      this.#rings.get(address)?.reordering.follow(position, displaced?.id === selfId, clock.now());
   }
 
   #stateOf(former: FormerOwner): FormerState {
@@ -367,9 +365,7 @@ export class ConnectionHandover {
     const { clock, selfId } = this.#deps;
     const nowWallMs = clock.wallNow();
     const recorded = services?.formerOwners?.get(address) ?? [];
-    const displaced = this.#displaced.get(address);
-    const all = displaced ? withUnrecorded(recorded, displaced, displaced.place) : recorded;
-    return all.filter((former) => {
+    return withUnrecorded(recorded, this.#displaced.get(address), selfId).filter((former) => {
       const state = this.#states.get(former);
       const isOutstaying = former.id === selfId && isRecent(former, nowWallMs - OUTSTAY_MS);
       const isCurrent = isRecent(former, nowWallMs) || isOutstaying;
@@ -435,19 +431,22 @@ export class ConnectionHandover {
       const mac = table?.connectionsMacOf(member, role);
       if (mac != null) macs.set(member.id, mac);
     }
-    const { others, previous } = ring.position;
-    const isBlocked = previous !== undefined && !this.#ownerReachesAll(address, ring);
-    return nextHopsOf(isBlocked ? { others } : ring.position, macs);
+    const { others, second } = ring.position;
+    const isSilent = (id: NodeId): boolean => table?.macOf(id, 0) === null;
+    const due = ring.reordering.exceptionAt(this.#deps.clock.now(), isSilent);
+    const exception = due && this.#holderReachesAll(address, ring) ? due : undefined;
+    // The next hop may send packets back because it has abandoned the second hop, which is dead or
+    // still booting. Their clients then need the reset.
+    const isSecondUp = second !== undefined && table?.mayBeRunning(second) === true;
+    return nextHopsOf({ others, second: isSecondUp ? second : undefined }, macs, exception);
   }
 
-  /** If not, a packet that follows the previous order could miss a host after the owner. */
-  #ownerReachesAll(address: string, { position }: Ring): boolean {
+  /** If not, an exception could lead a packet to the holder and from there past a host. */
+  #holderReachesAll(address: string, { position }: Ring): boolean {
     const { paths, services } = this.#state;
     const vip = services?.allocations.get(address) ?? { address };
-    const owner = services?.assignments.get(address)?.owner ?? '';
-    return position.others.every(
-      (id) => id === owner || pathBetween(paths, vip, owner, id).carriesEstablished,
-    );
+    const [holder = '', ...formers] = position.order;
+    return formers.every((id) => pathBetween(paths, vip, holder, id).carriesEstablished);
   }
 
   #roleOf(id: NodeId, isReleased: boolean): VipRole {
@@ -509,10 +508,12 @@ export class ConnectionHandover {
       }
       if (unknown.length === 0) await table.probes.check(members, 0, roleOf);
       else await table.probes.probe(unknown);
-      for (const id of new Set(rings.flatMap(({ released }) => released))) {
-        // A drained member has the short grace, whether or not its agent runs.
-        if (this.#roleOf(id, true) === 'released') table.watchAgent(id, stoppingIds.has(id));
-      }
+      // A drained member has the short grace, whether or not its agent runs.
+      const watched = rings.flatMap(({ released, position }) => [
+        ...released.filter((id) => this.#roleOf(id, true) === 'released'),
+        ...(position.second === undefined ? [] : [position.second]),
+      ]);
+      for (const id of new Set(watched)) table.watchAgent(id, stoppingIds.has(id));
     }
     this.#resume(() => {
       this.#isProbing = false;

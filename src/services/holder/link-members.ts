@@ -107,12 +107,18 @@ export class LinkMembers {
     return peer?.silence.isLost(this.probes.graceOf(peer, 'serving').grace) === true;
   }
 
-  /** Call in each round of probes for a member that has given a VIP up; see agent-watch.ts. */
+  /** Call in each round of probes for a former owner whose agent matters; see agent-watch.ts. */
   watchAgent(id: NodeId, mayBeStopping: boolean): void {
     const peer = this.#recent(id);
     if (peer === undefined || peer.isSilent(0)) return;
     peer.agent ??= new AgentWatch(this.#deps.clock, () => this.#probePort(peer));
     peer.agent.poll(mayBeStopping);
+  }
+
+  /** Whether the member has ever answered, and {@link watchAgent} has not found its agent stopped. */
+  mayBeRunning(id: NodeId): boolean {
+    const peer = this.#recent(id);
+    return peer?.mac != null && peer.agent?.isStopped !== true;
   }
 
   silenceOf(id: NodeId): Silence | undefined {

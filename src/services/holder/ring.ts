@@ -7,20 +7,16 @@
  * n4 then *adopts* the VIP, that is, takes it over without a leader, clients send their packets to
  * n4. So n4 puts itself first: n4, n3, n2, n1.
  *
- * If the VIP instead returns from n3 to n2, the order changes to n2, n3, n1. The members do not
- * learn that at the same moment, and clients still send to n3 for a while. A packet must not skip a
- * host meanwhile, because n1, as the last one, resets what it does not know. Two rules prevent it:
- *
- * - A packet that has entered at the previous holder follows the previous order: n3, n2, n1. A host
- *   recognizes such a packet by its number of hops.
- * - The owner passes a packet that comes from a later host on to the host after that one. So n2
- *   sends n3's packets to n1, and not back to n3.
- *
- * An adopter follows both rules, because the others may not know of its place in the ring.
+ * Two hosts can take each other for their next hop. If the VIP returns from n3 to n2, the ring
+ * becomes n2, n3, n1, but n3 passes packets to n2 until it has read the log. And an adopter's place
+ * is in no log, so the disagreement about it can last. Packets would circle between the two hosts,
+ * and never reach n1. So a host whose place is in doubt has a *second hop*, for the packets that
+ * come from its next hop. reordering.ts has the rules for the first seconds after such a change.
  */
-import { MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
+import { isDeepStrictEqual } from 'node:util';
+import { type FormerOwner, MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
 import type { Millis, NodeId } from '../../raft/types.ts';
-import type { NextHops } from '../../vip/responder.ts';
+import type { HopException, NextHops } from '../../vip/responder.ts';
 
 /** For this long after a move, a router may still send the VIP's packets to the previous holder. */
 export const ROUTER_LAG_MS: Millis = 2_500;
@@ -38,7 +34,7 @@ export interface RingFacts {
   readonly formers: readonly NodeId[];
   /** Whether this host holds the VIP without an assignment. */
   readonly hasAdopted: boolean;
-  /** The index in `formers` of a record that is not in the log (unrecorded.ts), or -1. */
+  /** The index in `formers` of a record that is not in the log, or -1. */
   readonly unrecordedAt: number;
 }
 
@@ -50,65 +46,57 @@ export interface RingPosition {
   readonly others: readonly NodeId[];
   /** Whether this host is the last one that a packet from the holder reaches. */
   readonly isLast: boolean;
-  /**
-   * For an adopter, or an owner that has returned: the hosts after this one, and then the holder. A
-   * packet that comes from one of them goes on to the next of them.
-   */
-  readonly onward?: readonly NodeId[];
-  /**
-   * Set if the owner has moved ahead of this host. In the previous order, a packet reached this
-   * host after `hops` hops, and went on to the hosts `behind`.
-   */
-  readonly previous?: { readonly hops: number; readonly behind: readonly NodeId[] };
+  /** The whole ring, beginning with the holder. */
+  readonly order: readonly NodeId[];
+  /** The host for a packet that comes from the first of `others`. */
+  readonly second: NodeId | undefined;
+}
+
+/**
+ * The log's former owners, plus a member that has served the VIP without a record in the log. If
+ * that member is this host, it comes first. Another member goes behind the owners that released the
+ * VIP after the member was noticed. The member does not know of those owners, so if it came ahead
+ * of them, it would not pass their packets on.
+ */
+export function withUnrecorded(
+  recorded: readonly FormerOwner[],
+  unrecorded: FormerOwner | undefined,
+  selfId: NodeId,
+): readonly FormerOwner[] {
+  if (unrecorded === undefined) return recorded;
+  if (unrecorded.id === selfId) return [unrecorded, ...recorded];
+  const at = recorded.findLastIndex((it) => it.releasedWallMs > unrecorded.releasedWallMs);
+  return recorded.toSpliced(at + 1, 0, unrecorded);
 }
 
 /** This host's position in the ring; null if the host is not in the ring, or is alone in it. */
 export function ringOf(facts: RingFacts): RingPosition | null {
-  const { selfId, owner, formers, hasAdopted, unrecordedAt } = facts;
-  const isHolding = hasAdopted && formers.includes(selfId);
-  const ids = orderOf(facts, [isHolding ? selfId : null, owner, ...formers]);
-  const at = ids.indexOf(selfId);
-  if (at < 0 || ids.length < 2) return null;
-  const others = [...ids.slice(at + 1), ...ids.slice(0, at)];
-  const position = { others, isLast: at === ids.length - 1 };
-  const isAdopter = formers[unrecordedAt] === selfId;
-  if (!isAdopter && ids.length < 3) return position;
-  const before = previousOrder(facts);
-  const wasAt = before.indexOf(selfId);
-  const isOvertaken = !isHolding && wasAt >= 0 && wasAt < before.indexOf(owner ?? '');
-  const followsSender = isAdopter || (owner === selfId && wasAt >= 0);
+  const { selfId, owner, isOwnerLost, formers, hasAdopted } = facts;
+  const adopter = hasAdopted && formers.includes(selfId) ? [selfId] : [];
+  const order = [...new Set([...adopter, ...(owner === null ? [] : [owner]), ...formers])]
+    .filter((id) => !(isOwnerLost && id === owner))
+    .slice(0, MAX_FORMER_OWNERS);
+  const at = order.indexOf(selfId);
+  if (at < 0 || order.length < 2) return null;
   return {
-    ...position,
-    ...(followsSender && { onward: others.slice(0, ids.length - at) }),
-    ...(isOvertaken && { previous: { hops: wasAt, behind: before.slice(wasAt + 1) } }),
+    others: [...order.slice(at + 1), ...order.slice(0, at)],
+    isLast: at === order.length - 1,
+    order,
+    second: secondHopOf(facts, order),
   };
 }
 
-function orderOf(
-  { owner, isOwnerLost }: RingFacts,
-  hosts: readonly (NodeId | null)[],
-): readonly NodeId[] {
-  const ids: NodeId[] = [];
-  for (const id of hosts) {
-    const isLeftOut = id === null || ids.includes(id) || (isOwnerLost && id === owner);
-    if (!isLeftOut && ids.length < MAX_FORMER_OWNERS) ids.push(id);
-  }
-  return ids;
-}
-
-/**
- * The ring before the VIP returned to its owner, whose record has kept its place. Empty unless the
- * owner was in the middle of that ring.
- */
-function previousOrder(facts: RingFacts): readonly NodeId[] {
+/** The host to which the next hop would pass a packet by the log alone, if not to this host. */
+function secondHopOf(facts: RingFacts, order: readonly NodeId[]): NodeId | undefined {
   const { selfId, owner, formers, unrecordedAt } = facts;
-  // An adopter was ahead of the owner, although no record says so.
-  const wasAhead = unrecordedAt === 0 && formers[0] === selfId;
-  const before = orderOf(facts, wasAhead ? [selfId, owner, ...formers] : formers);
-  const ownerAt = before.indexOf(owner ?? '');
-  // The owner may not know of an unrecorded host, and then takes itself for the last one.
-  const isRecorded = (id: NodeId): boolean => formers.lastIndexOf(id) !== unrecordedAt;
-  return ownerAt > 0 && before.slice(ownerAt + 1).some(isRecorded) ? before : [];
+  const [next, ...behind] = order.slice(order.indexOf(selfId) + 1);
+  if (next === undefined) return undefined;
+  const recorded = formers.filter((_, at) => at !== unrecordedAt);
+  const hasLeftMiddle = owner === selfId && recorded.slice(1, -1).includes(selfId);
+  const unrecorded = formers[unrecordedAt];
+  if (!hasLeftMiddle && unrecorded !== selfId && unrecorded !== next) return undefined;
+  const holder = order[0] === selfId ? undefined : order[0];
+  return recorded.find((id) => behind.includes(id)) ?? holder;
 }
 
 /**
@@ -117,26 +105,30 @@ function previousOrder(facts: RingFacts): readonly NodeId[] {
  * @param macs has the hosts that this host can forward to, and that are not gone
  */
 export function nextHopsOf(
-  { others, onward = [], previous }: Omit<RingPosition, 'isLast'>,
+  { others, second }: Pick<RingPosition, 'others' | 'second'>,
   macs: ReadonlyMap<NodeId, string>,
+  exception?: HopException<NodeId>,
 ): NextHops | null {
-  const macsOf = (ids: readonly NodeId[]): string[] =>
-    ids.map((id) => macs.get(id)).filter((mac) => mac !== undefined);
-  const [next] = macsOf(others);
+  const nextId = others.find((id) => macs.has(id));
+  const next = macs.get(nextId ?? '');
   if (next === undefined) return null;
-  if (onward.length === 0 && previous === undefined) return { next };
-  const later = macsOf(onward).slice(1);
-  const [mac = next] = macsOf(previous?.behind ?? []);
+  const secondMac = nextId === others[0] ? macs.get(second ?? '') : undefined;
+  const hops = { next, ...(secondMac && { second: secondMac }) };
+  // While a host is skipped, a packet that seems to have missed a host may be at the ring's end.
+  if (exception === undefined || !others.every((id) => macs.has(id))) return hops;
+  const { from } = exception;
+  const host = from && macs.get(from.host);
+  const to = exception.to === null ? null : macs.get(exception.to);
+  // A host that the exception names may have left the ring since.
+  if (to === undefined || (from && host === undefined)) return hops;
   return {
-    next,
-    ...(later.length > 0 && { later }),
-    ...(previous !== undefined && mac !== next && { early: { mac, maxHops: previous.hops } }),
+    ...hops,
+    exception: { ...exception, ...(from && host && { from: { ...from, host } }), to },
   };
 }
 
 /** `a` is undefined while the kernel has not been given any next hops. */
 export function areSameHops(a: NextHops | null | undefined, b: NextHops | null): boolean {
   if (a == null || b === null) return a === b;
-  const isSameEarly = a.early?.mac === b.early?.mac && a.early?.maxHops === b.early?.maxHops;
-  return a.next === b.next && a.later?.join() === b.later?.join() && isSameEarly;
+  return a.next === b.next && a.second === b.second && isDeepStrictEqual(a.exception, b.exception);
 }

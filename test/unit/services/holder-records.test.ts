@@ -92,12 +92,13 @@ const moved = {
 };
 
 test('a ring leads from the owner through the former owners, and back', () => {
+  const common = { order: ['n3', 'n2', 'n1'], second: undefined };
   assert.deepEqual(
     ['n3', 'n2', 'n1', 'n4'].map((selfId) => ringOf({ ...moved, selfId })),
     [
-      { others: ['n2', 'n1'], isLast: false },
-      { others: ['n1', 'n3'], isLast: false },
-      { others: ['n3', 'n2'], isLast: true },
+      { ...common, others: ['n2', 'n1'], isLast: false },
+      { ...common, others: ['n1', 'n3'], isLast: false },
+      { ...common, others: ['n3', 'n2'], isLast: true },
       null,
     ],
   );

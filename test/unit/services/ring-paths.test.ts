@@ -1,13 +1,13 @@
 /**
- * Follows packets through the hosts of a ring. A packet that does not visit its connection's host
- * is reset by the host at which it ends.
+ * Follows packets through the hosts of a ring. A packet that neither visits its connection's host
+ * nor is dropped on its way is reset by the host at which it ends.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
-import { type FormerOwner, MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
-import { nextHopsOf, ringOf } from '../../../src/services/holder/ring.ts';
-import { FIRST, placeAfterYield, withUnrecorded } from '../../../src/services/holder/unrecorded.ts';
+import { MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
+import { Reordering } from '../../../src/services/holder/reordering.ts';
+import { nextHopsOf, ROUTER_LAG_MS, ringOf } from '../../../src/services/holder/ring.ts';
 import type { NextHops } from '../../../src/vip/responder.ts';
 import { chosenHop } from '../../conformance/fake-responder.ts';
 import type { SegmentHost } from './segment.ts';
@@ -15,13 +15,22 @@ import { begin, vip } from './silent-host.ts';
 
 type HopsOf = (mac: string) => NextHops | null | undefined;
 
-/** The hosts that a client's packet visits if none of them has its connection. */
-function pathFrom(entry: string, hopsOf: HopsOf): readonly string[] {
+/** The last entry of the path of a packet that is dropped. */
+const DROPPED = 'dropped';
+/** By then, every exception has ended. */
+const SETTLED_MS = ROUTER_LAG_MS + 1_000;
+
+/**
+ * The hosts that a client's packet visits if none of them has its connection.
+ *
+ * @param made how many hops the packet seems to have made already, because its TTL is low
+ */
+function pathFrom(entry: string, hopsOf: HopsOf, made = 0): readonly string[] {
   const path = [entry];
-  for (let [sender, host] = ['client', entry]; path.length <= MAX_FORMER_OWNERS; ) {
+  for (let [sender, host] = ['client', entry]; made + path.length <= MAX_FORMER_OWNERS; ) {
     const hops = hopsOf(host);
     if (hops == null) break;
-    [sender, host] = [host, chosenHop(hops, path.length - 1, sender)];
+    [sender, host] = [host, chosenHop(hops, made + path.length - 1, sender) ?? DROPPED];
     path.push(host);
   }
   return path;
@@ -31,9 +40,17 @@ function hopsAmong(hosts: readonly SegmentHost[]): HopsOf {
   return (mac) => hosts.find((it) => it.mac === mac)?.responder.handovers.hops.get(vip);
 }
 
-function assertVisits(path: readonly string[], hosts: readonly string[], situation: string): void {
-  const missed = hosts.filter((host) => !path.includes(host));
-  assert.deepEqual(missed, [], `${situation}: the path is ${path.join(', ')}`);
+function assertVisits(path: readonly string[], hosts: readonly string[], situation: unknown): void {
+  if (hosts.every((host) => path.includes(host))) return;
+  assert.fail(`${JSON.stringify(situation)}: the path ${path} misses one of ${hosts}`);
+}
+
+function assertNoReset(
+  path: readonly string[],
+  hosts: readonly string[],
+  situation: unknown,
+): void {
+  if (!path.includes(DROPPED)) assertVisits(path, hosts, situation);
 }
 
 const ids = ['n1', 'n2', 'n3', 'n4'];
@@ -44,113 +61,176 @@ interface Log {
   readonly formers: readonly string[];
 }
 
-/** The last host of a ring has no table, unless it has kept one. This takes the worse case. */
-function hopsIn({ owner, formers }: Log, selfId: string, gone: string | null): NextHops | null {
-  const flags = { isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
-  const position = ringOf({ selfId, owner, formers, ...flags });
-  const hasKeptTable = formers.slice(0, -1).includes(selfId);
-  if (position === null || (position.isLast && !hasKeptTable)) return null;
-  return nextHopsOf(position, new Map(ids.filter((id) => id !== gone).map((id) => [id, id])));
+/** The log before a move, between the two owners, and afterward. */
+type Move = readonly [Log, Log, Log];
+
+/**
+ * The next hops of a host that has just applied these stages of a move.
+ *
+ * @param skipped the hosts that are gone, or two hosts between which the path is blocked
+ */
+function hopsAfter(
+  stages: readonly Log[],
+  selfId: string,
+  skipped: readonly string[] = [],
+): NextHops | null {
+  const facts = { selfId, isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
+  const positions = stages.map((log) => ringOf({ ...facts, ...log }));
+  const reordering = new Reordering(selfId);
+  for (const [at, position] of positions.entries()) {
+    const now = at === 0 ? -SETTLED_MS : 0;
+    if (position !== null && stages[at]?.owner !== null) reordering.follow(position, false, now);
+  }
+  const position = positions.at(-1);
+  // The last host has no table, unless it has kept one.
+  if (position == null || positions.every((it) => it?.isLast !== false)) return null;
+  const isAffected = skipped.length === 1 || skipped.includes(selfId);
+  const macs = new Map(
+    ids.filter((id) => !(isAffected && skipped.includes(id))).map((id) => [id, id]),
+  );
+  const holderReachesAll = !skipped.includes(position.order[0] ?? '');
+  const exception = holderReachesAll ? reordering.exceptionAt(0, () => false) : undefined;
+  return nextHopsOf(position, macs, exception);
 }
 
-/** Every move that can follow up to `earlier` other moves, with the log at each of its stages. */
-function* movesAfter(log: Log, earlier: number): Generator<readonly [Log, Log, Log]> {
+/** Every move that can follow up to `earlier` other moves. A new host is always the lowest one. */
+function* movesAfter(log: Log, earlier: number): Generator<Move> {
   const formers = [...new Set([defined(log.owner, 'the owner'), ...log.formers])];
-  for (const owner of ids.filter((id) => id !== log.owner)) {
+  for (const owner of ids.slice(0, formers.length + 1).filter((id) => id !== log.owner)) {
     yield [log, { owner: null, formers }, { owner, formers }];
     if (earlier > 0) yield* movesAfter({ owner, formers }, earlier - 1);
   }
 }
 
-/** Each way in which the hosts can have applied one of `stages`. */
-function mixturesOf(stages: readonly Log[]): readonly ReadonlyMap<string, Log>[] {
-  return ids.reduce<Map<string, Log>[]>(
-    (all, id) => all.flatMap((known) => stages.map((log) => new Map(known).set(id, log))),
-    [new Map()],
+/** Each way to give each host one of the values. */
+function mixturesOf<T>(values: readonly T[]): readonly Readonly<Record<string, T>>[] {
+  return ids.reduce<Record<string, T>[]>(
+    (all, id) => all.flatMap((known) => values.map((value) => ({ ...known, [id]: value }))),
+    [{}],
   );
 }
 
-const moves = [...movesAfter({ owner: 'n1', formers: [] }, 4)];
+const moves = [...movesAfter({ owner: 'n1', formers: [] }, 4)].map((move) => ({
+  move,
+  previous: defined(move[0].owner, 'the previous owner'),
+  owner: defined(move[2].owner, 'the new owner'),
+  formers: move[2].formers,
+}));
 
-test('a packet visits every former owner, in whichever order the hosts learn of a move', () => {
-  for (const [, revoked, assigned] of moves) {
-    const owner = defined(assigned.owner, 'the new owner');
-    const previous = defined(revoked.formers[0], 'the previous owner');
-    for (const views of mixturesOf([revoked, assigned])) {
-      const hopsOf: HopsOf = (id) => hopsIn(defined(views.get(id), id), id, null);
-      for (const entry of views.get(owner) === assigned ? [previous, owner] : [previous]) {
-        const situation = JSON.stringify({ entry, views: [...views] });
-        assertVisits(pathFrom(entry, hopsOf), revoked.formers, situation);
+test('no connection is reset, in whichever order the hosts learn of a move', () => {
+  for (const { move, previous, owner, formers } of moves) {
+    for (const applied of mixturesOf([2, 3])) {
+      const hopsOf: HopsOf = (id) => hopsAfter(move.slice(0, applied[id]), id);
+      for (const entry of applied[owner] === 3 ? [previous, owner] : [previous])
+        assertNoReset(pathFrom(entry, hopsOf), formers, { move, applied });
+    }
+  }
+});
+
+test('a packet is dropped only if the VIP has returned to the third of four hosts', () => {
+  for (const { move, previous, owner, formers } of moves) {
+    const hopsOf: HopsOf = (id) => hopsAfter(move, id);
+    assertVisits(pathFrom(owner, hopsOf), formers, move);
+    const isThirdOfFour = formers.length === 4 && formers[2] === owner;
+    assert.equal(pathFrom(previous, hopsOf).includes(DROPPED), isThirdOfFour);
+  }
+});
+
+test('a holder that resumes after a failover resets nothing before it has read the log', () => {
+  for (const { move, previous, owner, formers } of moves) {
+    const hopsOf: HopsOf = (id) => hopsAfter(id === previous ? move.slice(0, 1) : move, id);
+    for (const entry of [previous, owner]) assertNoReset(pathFrom(entry, hopsOf), formers, move);
+  }
+});
+
+test('a packet visits every other former owner if one is gone', () => {
+  for (const { move, owner, formers } of moves) {
+    for (const gone of formers.filter((id) => id !== owner)) {
+      const path = pathFrom(owner, (id) => hopsAfter(move, id, [gone]));
+      const living = formers.filter((id) => id !== gone);
+      assertVisits(path, living, { move, gone });
+      assert.ok(!path.includes(gone) && !path.includes(DROPPED));
+    }
+  }
+});
+
+/** A host may have neither rule, or may fail to recognize its senders because MACs are rewritten. */
+const HOST_KINDS = {
+  usual: (hops: NextHops): NextHops => hops,
+  plain: ({ next }: NextHops): NextHops => ({ next }),
+  blind: ({ next, exception }: NextHops): NextHops =>
+    exception?.maxHops === undefined
+      ? { next }
+      : { next, exception: { maxHops: exception.maxHops, to: exception.to } },
+};
+const kindMixtures = mixturesOf(['usual', 'plain', 'blind'] as const);
+
+test('no second hop or exception resets a connection that the next hops alone would keep', () => {
+  const blockedPairs = [[], ...ids.flatMap((a, at) => ids.slice(at + 1).map((b) => [a, b]))];
+  const distinct = new Map(
+    moves.map((it) => [`${it.formers.length} ${it.formers.indexOf(it.owner)}`, it]),
+  );
+  for (const { move, owner } of distinct.values()) {
+    for (const pair of blockedPairs) {
+      const hopsOf = (id: string, stages = 3): NextHops | null =>
+        hopsAfter(move.slice(0, stages), id, pair);
+      const plain = (hops: NextHops | null | undefined) => hops && HOST_KINDS.plain(hops);
+      for (const applied of mixturesOf([2, 3])) {
+        const hops = new Map(ids.map((id) => [id, hopsOf(id, applied[id])]));
+        for (const made of [0, 1, 2]) {
+          // Every client sends to the new holder in the end.
+          const lasting = pathFrom(owner, (id) => plain(hopsOf(id)), made);
+          for (const entry of ids) {
+            const path = pathFrom(entry, (id) => plain(hops.get(id)), made);
+            const kept = path.filter((id) => lasting.includes(id));
+            for (const kinds of kindMixtures) {
+              const ofKind: HopsOf = (id) => {
+                const own = hops.get(id);
+                return own && HOST_KINDS[kinds[id] ?? 'usual'](own);
+              };
+              assertNoReset(pathFrom(entry, ofKind, made), kept, { move, pair, applied, kinds });
+            }
+          }
+        }
       }
     }
   }
 });
 
-test('a holder that resumes after a failover loses no packet before it has read the log', () => {
-  for (const [before, , after] of moves) {
-    const hopsOf: HopsOf = (id) => hopsIn(id === before.owner ? before : after, id, null);
-    // The leader prefers the most recent former owner, and otherwise any host may follow.
-    if (after.formers.indexOf(defined(after.owner, 'the new owner')) > 1) continue;
-    const path = pathFrom(defined(after.owner, 'the new owner'), hopsOf);
-    assertVisits(path, after.formers, JSON.stringify({ before, after }));
+test('an exception lasts through the pause of the previous holder, and then ends', async () => {
+  const { segment, cluster, first, second } = await begin({ hasOneOwner: true });
+  const [third, fourth] = [
+    defined(cluster.hosts[2], 'a host'),
+    defined(cluster.hosts[3], 'a host'),
+  ];
+  for (const host of [second, third, fourth]) {
+    cluster.move(vip, host);
+    await segment.run(500);
   }
+  const queuedPath = (): readonly string[] => pathFrom(fourth.mac, hopsAmong(cluster.hosts));
+  fourth.isPlugged = false;
+  cluster.move(vip, second);
+  await segment.run(4_000);
+  fourth.isPlugged = true;
+  assert.deepEqual(queuedPath(), [fourth.mac, third.mac, DROPPED]);
+  await segment.run(SETTLED_MS);
+  assert.deepEqual(queuedPath(), [fourth.mac, third.mac, first.mac]);
 });
 
-test('a packet visits every other former owner if one is gone', () => {
-  for (const [, , log] of moves) {
-    for (const gone of log.formers.filter((id) => id !== log.owner)) {
-      const path = pathFrom(defined(log.owner, 'the owner'), (id) => hopsIn(log, id, gone));
-      const living = log.formers.filter((id) => id !== gone);
-      assertVisits(path, living, JSON.stringify({ log, gone }));
-      assert.ok(!path.includes(gone));
-    }
+test('a packet that comes back is not passed to a host whose agent has stopped', async () => {
+  const { segment, cluster, first, second } = await begin({ hasOneOwner: true });
+  const third = defined(cluster.hosts[2], 'a host');
+  for (const host of [second, third, second]) {
+    cluster.move(vip, host);
+    if (host === third) cluster.kill(first);
+    await segment.run(500);
   }
-});
-
-test('a packet visits every former owner if the hosts do not recognize their senders', () => {
-  for (const [, , log] of moves) {
-    const hopsOf: HopsOf = (id) => {
-      const hops = hopsIn(log, id, null);
-      return hops && { ...hops, later: [] };
-    };
-    const path = pathFrom(defined(log.owner, 'the owner'), hopsOf);
-    assertVisits(path, log.formers, JSON.stringify(log));
-  }
-});
-
-test('an owner that has returned does not take an adopter for a later host of its ring', () => {
-  const log = { owner: 'n2', formers: ['n4', 'n3', 'n2', 'n1'] };
-  const adopter = ringOf({
-    ...log,
-    selfId: 'n3',
-    formers: ['n3', ...log.formers],
-    isOwnerLost: false,
-    hasAdopted: true,
-    unrecordedAt: 0,
-  });
-  const own = nextHopsOf(defined(adopter, 'a ring'), new Map(ids.map((id) => [id, id])));
-  const path = pathFrom('n3', (id) => (id === 'n3' ? own : hopsIn(log, id, null)));
-  assertVisits(path, ids, 'n3 has adopted the VIP');
-});
-
-test('a packet is not led to a returned owner that may take itself for the last host', () => {
-  const facts = { selfId: 'n1', owner: 'n3', isOwnerLost: false, hasAdopted: false };
-  const formers = ['n4', 'n1', 'n3', 'n2'];
-  assert.ok(ringOf({ ...facts, formers, unrecordedAt: -1 })?.previous);
-  assert.equal(ringOf({ ...facts, formers, unrecordedAt: 3 })?.previous, undefined);
-});
-
-test('an adopter goes only behind an owner that has released the VIP after its yield', () => {
-  const orderAfter = (owner: string, recorded: readonly FormerOwner[]): string => {
-    const yielded = placeAfterYield(FIRST, 'n1', [], 1_000);
-    const place = placeAfterYield(yielded, owner, recorded, 2_000);
-    const own = { id: 'adopter', releasedWallMs: 0 };
-    return `${withUnrecorded(recorded, own, place).map(({ id }) => id)}`;
-  };
-  const at = (id: string, releasedWallMs: number): FormerOwner => ({ id, releasedWallMs });
-  assert.equal(orderAfter('n3', [at('n1', 1_500), at('n2', 0)]), 'n1,adopter,n2');
-  assert.equal(orderAfter('n3', [at('n1', 500), at('n2', 0)]), 'adopter,n1,n2', 'a failover');
-  assert.equal(orderAfter('n1', [at('n2', 1_500), at('n1', 1_500)]), 'adopter,n2,n1', 'renewals');
+  const hops = (): NextHops | null | undefined => hopsAmong(cluster.hosts)(second.mac);
+  await segment.run(SETTLED_MS);
+  assert.deepEqual(hops(), { next: third.mac });
+  cluster.start(first);
+  await segment.run(SETTLED_MS);
+  assert.deepEqual(hops(), { next: third.mac, second: first.mac });
 });
 
 test('a packet is not led to a returned owner that cannot reach the last host', async () => {
@@ -168,13 +248,17 @@ test('a packet is not led to a returned owner that cannot reach the last host', 
 /** Each list has the holders before the sole voter, which is host 0, the oldest first. */
 for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3, 2]]) {
   for (const following of [1, 2, 3]) {
-    test(`after the holders ${[...earlier, 0]} and an adoption, a move to ${following} skips no host`, async () => {
+    test(`after the holders ${[...earlier, 0]} and an adoption, a move to ${following} resets nothing`, async () => {
       const { segment, cluster, first } = await begin({ voters: 1, hasOneOwner: true });
       const hostAt = (at: number): SegmentHost => defined(cluster.hosts[at], 'a host');
-      const served = [first, ...earlier.map(hostAt)];
-      const check = (entry: SegmentHost, when: string): void => {
-        const macs = served.map(({ mac }) => mac);
-        assertVisits(pathFrom(entry.mac, hopsAmong(cluster.hosts)), macs, when);
+      const served = [first, ...earlier.map(hostAt)].map(({ mac }) => mac);
+      const pathAt = ({ mac }: SegmentHost): readonly string[] =>
+        pathFrom(mac, hopsAmong(cluster.hosts));
+      const checkMove = async (from: SegmentHost, to: SegmentHost): Promise<void> => {
+        for (const entry of [from, to])
+          assertNoReset(pathAt(entry), served, `${from.id} to ${to.id}`);
+        await segment.run(SETTLED_MS);
+        assertVisits(pathAt(to), served, `long after ${from.id} to ${to.id}`);
       };
       for (const host of earlier.length > 0 ? [...earlier.map(hostAt), first] : []) {
         cluster.move(vip, host);
@@ -184,17 +268,17 @@ for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3
       first.isPlugged = false;
       for (const host of cluster.hosts.slice(1)) host.hasGrant = false;
       await segment.until(() => segment.holders(vip).length > 0);
+      await segment.run(1_000);
       const adopter = defined(segment.holders(vip)[0], 'an adopter');
-      check(adopter, 'while the voter pauses');
+      assertNoReset(pathAt(adopter), served, 'when the voter resumes');
       first.isPlugged = true;
       for (const host of cluster.hosts) host.hasGrant = true;
       await segment.until(() => !segment.holders(vip).includes(adopter));
       await segment.run(1_000);
-      for (const entry of [adopter, first]) check(entry, `from ${entry.id} after the pause`);
+      await checkMove(adopter, first);
       cluster.move(vip, hostAt(following));
       await segment.run(500);
-      for (const entry of [first, hostAt(following)])
-        check(entry, `from ${entry.id} after the move`);
+      await checkMove(first, hostAt(following));
     });
   }
 }

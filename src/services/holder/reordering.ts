@@ -1,0 +1,85 @@
+/**
+ * Keeps packets from skipping a host while the order of a ring changes (ring.ts).
+ *
+ * A move to a new host, or to the last one, only puts that host in front. A move to a host in the
+ * middle also changes the next hop of the host before it. The members do not learn of the move at
+ * the same moment, and clients still send to the previous holder. A packet could then reach the
+ * last host too early, and that host resets what it does not know. So each host concerned makes one
+ * *exception* for a few seconds:
+ *
+ * - From n3, n2, n1 to n2, n3, n1: n3 goes on passing its clients' packets to n2. Its second hop
+ *   leads them on to n1. If n2 sends them back instead, n3 passes them to n1 itself.
+ * - From n4, n3, n2, n1 to n2, n4, n3, n1: such a detour could take more hops than a packet has. So
+ *   n3 drops the packets that have entered at n4, and n2 drops those that come back from n3. TCP
+ *   sends them again, and by then the members agree and the client knows the new holder.
+ * - An adopter that yields drops its clients' packets, because its ring may have a fifth host. When
+ *   the VIP later returns to a former owner, the adopter does not know which hosts are ahead of it.
+ *   So it drops every packet that has made too few hops to have entered at the new holder.
+ */
+
+import { MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
+import type { Millis, NodeId } from '../../raft/types.ts';
+import type { HopException } from '../../vip/responder.ts';
+import { type RingPosition, ROUTER_LAG_MS } from './ring.ts';
+
+type RingException = HopException<NodeId>;
+
+/**
+ * Invariants:
+ *
+ * - An exception begins only when the ring gets another holder, and replaces the previous one.
+ * - It ends for good `ROUTER_LAG_MS` after that, or after the previous holder's silence has ended.
+ *   A paused machine that resumes passes its queued packets on before it has read the log.
+ */
+export class Reordering {
+  readonly #selfId: NodeId;
+  /** The ring when it last had a holder. */
+  #order: readonly NodeId[] = [];
+  #previousHolder: NodeId | undefined;
+  #exception: RingException | undefined;
+  #endsAt: Millis = 0;
+
+  constructor(selfId: NodeId) {
+    this.#selfId = selfId;
+  }
+
+  /**
+   * Call whenever the ring is computed, except while the VIP is between two owners.
+   *
+   * @param isAdopter whether this host has adopted the VIP, now or earlier, and has no record of it
+   */
+  follow(position: RingPosition, isAdopter: boolean, now: Millis): void {
+    const before = this.#order;
+    this.#order = position.order;
+    if (before[0] === position.order[0]) return;
+    const isHolder = position.order[0] === this.#selfId;
+    this.#previousHolder = isHolder ? position.others[0] : before[0];
+    this.#exception = isHolder ? holderException(position) : this.#overtaken(before, isAdopter);
+    this.#endsAt = now + ROUTER_LAG_MS;
+  }
+
+  /** Call at least once a second. */
+  exceptionAt(now: Millis, isSilent: (id: NodeId) => boolean): RingException | undefined {
+    if (now >= this.#endsAt) this.#exception = undefined;
+    if (this.#exception !== undefined && isSilent(this.#previousHolder ?? ''))
+      this.#endsAt = now + ROUTER_LAG_MS;
+    return this.#exception;
+  }
+
+  /** The exception of a host that is not the new holder. */
+  #overtaken(before: readonly NodeId[], isAdopter: boolean): RingException | undefined {
+    const [holder = ''] = this.#order;
+    const [previous = ''] = before;
+    if (!before.includes(holder)) return undefined;
+    const wasAt = before.indexOf(this.#selfId);
+    const from = { host: previous, maxHops: 1 };
+    if (isAdopter && wasAt > 0) return { from, maxHops: 2, to: null };
+    if (before[wasAt + 1] !== holder || before.at(-1) === holder) return undefined;
+    return wasAt > 0 ? { from, to: null } : { maxHops: 0, to: isAdopter ? null : holder };
+  }
+}
+
+function holderException({ order, second }: RingPosition): RingException | undefined {
+  if (second === undefined || order.length < MAX_FORMER_OWNERS) return undefined;
+  return { from: { host: second, maxHops: MAX_FORMER_OWNERS - 1 }, to: null };
+}
