@@ -1,5 +1,6 @@
 /**
- * Finds out whether a former owner's agent has stopped, which shortens its grace (grace.ts).
+ * Finds out whether a former owner's agent has stopped, which shortens its grace (grace.ts),
+ * and keeps it from being a second hop (ring.ts).
  *
  * Suppose that n1 gives a VIP up. The log does not say whether that was for rebalancing, for a
  * restart of n1's agent, or because n1 is shutting down. So just after the move, the new holder
@@ -31,6 +32,11 @@ export class AgentWatch {
 
   get isStopped(): boolean {
     return this.#isStopped;
+  }
+
+  /** Call when the host may be rebooting. The agent is probed again once the host answers. */
+  doubt(): void {
+    this.#hasProbed = false;
   }
 
   /**

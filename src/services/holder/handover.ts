@@ -15,7 +15,7 @@
  * - A host is skipped while it is *gone*, which is from the end of its *grace* (grace.ts).
  *   silent-states.ts says when a former owner is *abandoned*, and so leaves the ring for good.
  */
-import { type Clock, type Millis, sleep, type Timer } from '../../base/clock.ts';
+import type { Clock, Millis, Timer } from '../../base/clock.ts';
 import { describeError } from '../../base/errors.ts';
 import type { Logger } from '../../base/log.ts';
 import { startSlices } from '../../base/slices.ts';
@@ -36,20 +36,14 @@ import {
   memberById,
 } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { AnnounceLink, Link, VipPlacement } from '../../vip/ports.ts';
+import type { AnnounceLink, Link } from '../../vip/ports.ts';
 import type { HandoverTable, NextHops } from '../../vip/responder.ts';
 import type { VipRole } from './grace.ts';
+import { untilAnsweredElsewhere } from './linger.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 import { Reordering } from './reordering.ts';
-import {
-  areSameHops,
-  nextHopsOf,
-  type RingPosition,
-  ROUTER_LAG_MS,
-  ringOf,
-  withUnrecorded,
-} from './ring.ts';
+import { areSameHops, nextHopsOf, type RingPosition, ringOf, withUnrecorded } from './ring.ts';
 import { type FormerEvent, type FormerState, nextFormerState } from './silent-states.ts';
 
 /** How often this host pings the other hosts of its rings while they answer. */
@@ -69,14 +63,6 @@ const OUTSTAY_MS: Millis = 300_000;
  * connections. The older ones pause until the table is complete.
  */
 const MAX_PREPARE_MS: Millis = 1_000;
-/** A stopping agent asks this many times whether its VIPs have a new holder, for 3 s in all. */
-const LINGER_ROUNDS = 15;
-/**
- * How long a stopping agent waits for a new holder's answer. It ignores a later answer, and asks
- * again in the next round.
- */
-const LINGER_PROBE_MS: Millis = 25;
-const LINGER_ROUND_MS: Millis = 175;
 
 export interface ConnectionHandoverDeps {
   readonly clock: Clock;
@@ -115,34 +101,6 @@ interface Ring {
    * Set for good if conntrack could not be read, or the table is full. Nothing is forwarded then.
    */
   hasFailed: boolean;
-}
-
-/**
- * For a stopping agent: waits up to 3 s until other hosts answer for all of the VIPs. Then waits a
- * little longer, until clients and routers have learned the new MACs.
- */
-export async function untilAnsweredElsewhere(
-  { clock, link }: Pick<ConnectionHandoverDeps, 'clock' | 'link'>,
-  vips: readonly VipPlacement[],
-): Promise<void> {
-  if (vips.length === 0) return;
-  let waiting = vips;
-  for (let round = 0; round < LINGER_ROUNDS && waiting.length > 0; round++) {
-    const answered = new Set<string>();
-    for (const [name, group] of Map.groupBy(waiting, (vip) => vip.interface)) {
-      await link.probe(name, {
-        addresses: group.map(({ address }) => address),
-        waitMs: LINGER_PROBE_MS,
-        skipsExcess: true,
-        onAnswer: (it) => answered.add(it),
-      });
-    }
-    waiting = waiting.filter(({ address }) => !answered.has(address));
-    if (waiting.length > 0) await sleep(clock, LINGER_ROUND_MS);
-  }
-  // A router can miss the new holder's first announcements, or apply them late, and meanwhile still
-  // sends to this host. If no VIP got any answer, the rounds above have already taken long enough.
-  if (waiting.length < vips.length) await sleep(clock, ROUTER_LAG_MS);
 }
 
 /**
@@ -293,7 +251,7 @@ export class ConnectionHandover {
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
     const position = ringOf({
       selfId,
-      owner,
+      owner: owner ?? this.#leavingHolder(address, formers),
       isOwnerLost,
       formers,
       hasAdopted: hasAdopted(address),
@@ -338,6 +296,17 @@ export class ConnectionHandover {
       this.#rings.get(address)?.reordering.follow(position, displaced?.id === selfId, clock.now());
   }
 
+  /**
+   * While the VIP is between two owners, its previous holder still gets the clients' packets. An
+   * adopter that has yielded must stay behind that host, although its own record comes first.
+   */
+  #leavingHolder(address: string, formers: readonly NodeId[]): NodeId | null {
+    const { selfId, hasAdopted } = this.#deps;
+    const holder = this.#rings.get(address)?.position.order[0];
+    const hasYielded = this.#displaced.get(address)?.id === selfId && !hasAdopted(address);
+    return hasYielded && holder !== selfId && holder === formers[1] ? (holder ?? null) : null;
+  }
+
   #stateOf(former: FormerOwner): FormerState {
     return this.#states.get(former) ?? 'released';
   }
@@ -365,9 +334,14 @@ export class ConnectionHandover {
     const { clock, selfId } = this.#deps;
     const nowWallMs = clock.wallNow();
     const recorded = services?.formerOwners?.get(address) ?? [];
-    return withUnrecorded(recorded, this.#displaced.get(address), selfId).filter((former) => {
+    // Once an adoption has expired, this host's record in the log gives it its place again.
+    const displaced = this.#displaced.get(address);
+    const own = recorded.find((it) => it.id === selfId && isRecent(it, nowWallMs));
+    const mayOutstay = (former: FormerOwner): boolean =>
+      former.id === selfId && (former !== displaced || own === undefined);
+    return withUnrecorded(recorded, displaced, selfId).filter((former) => {
       const state = this.#states.get(former);
-      const isOutstaying = former.id === selfId && isRecent(former, nowWallMs - OUTSTAY_MS);
+      const isOutstaying = mayOutstay(former) && isRecent(former, nowWallMs - OUTSTAY_MS);
       const isCurrent = isRecent(former, nowWallMs) || isOutstaying;
       return isCurrent && state !== 'abandoned' && state !== 'owner-lost';
     });
@@ -432,8 +406,10 @@ export class ConnectionHandover {
       if (mac != null) macs.set(member.id, mac);
     }
     const { others, second } = ring.position;
-    const isSilent = (id: NodeId): boolean => table?.macOf(id, 0) === null;
-    const due = ring.reordering.exceptionAt(this.#deps.clock.now(), isSilent);
+    const due = ring.reordering.exceptionAt(this.#deps.clock.now(), (id) => {
+      if (!macs.has(id)) return 'skipped';
+      return table?.macOf(id, 0) === null ? 'silent' : 'answering';
+    });
     const exception = due && this.#holderReachesAll(address, ring) ? due : undefined;
     // The next hop may send packets back because it has abandoned the second hop, which is dead or
     // still booting. Their clients then need the reset.

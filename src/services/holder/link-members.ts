@@ -7,7 +7,7 @@
 import type { Millis } from '../../base/clock.ts';
 import { portOf } from '../../base/ip.ts';
 import type { Logger } from '../../base/log.ts';
-import { AGENT_ABSENCE_MS, type Silence } from '../../base/silence.ts';
+import { AGENT_ABSENCE_MS, type Silence, SUSPECT_MS } from '../../base/silence.ts';
 import type { ProgramAnswer } from '../../base/tcp-probe.ts';
 import type { Member } from '../../cluster/state/state.ts';
 import { hostIdOf } from '../../cluster/state/succession.ts';
@@ -110,6 +110,7 @@ export class LinkMembers {
   /** Call in each round of probes for a former owner whose agent matters; see agent-watch.ts. */
   watchAgent(id: NodeId, mayBeStopping: boolean): void {
     const peer = this.#recent(id);
+    if (peer?.isSilent(SUSPECT_MS)) peer.agent?.doubt();
     if (peer === undefined || peer.isSilent(0)) return;
     peer.agent ??= new AgentWatch(this.#deps.clock, () => this.#probePort(peer));
     peer.agent.poll(mayBeStopping);

@@ -14,9 +14,10 @@
  *   sends them again, and by then the members agree and the client knows the new holder.
  * - An adopter that yields drops its clients' packets, because its ring may have a fifth host. When
  *   the VIP later returns to a former owner, the adopter does not know which hosts are ahead of it.
- *   So it drops every packet that has made too few hops to have entered at the new holder.
+ *   So it passes on only the packets that have come from the new holder through the previous one.
  */
 
+import { SILENCE_GRACE_MS } from '../../base/silence.ts';
 import { MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
 import type { Millis, NodeId } from '../../raft/types.ts';
 import type { HopException } from '../../vip/responder.ts';
@@ -24,19 +25,27 @@ import { type RingPosition, ROUTER_LAG_MS } from './ring.ts';
 
 type RingException = HopException<NodeId>;
 
+/** A packet that has made more hops is not passed on anyway. */
+const ANY_HOPS = MAX_FORMER_OWNERS - 1;
+/** A pause that the full grace outlasts, and the usual time after it. */
+const LONGEST_EXCEPTION_MS: Millis = SILENCE_GRACE_MS + ROUTER_LAG_MS;
+
 /**
  * Invariants:
  *
  * - An exception begins only when the ring gets another holder, and replaces the previous one.
- * - It ends for good `ROUTER_LAG_MS` after that, or after the previous holder's silence has ended.
- *   A paused machine that resumes passes its queued packets on before it has read the log.
+ * - It ends for good `ROUTER_LAG_MS` after that, or as soon as the previous holder is skipped.
+ * - A paused machine that resumes passes its queued packets on before it has read the log. So the
+ *   time starts again while the previous holder is silent, up to `LONGEST_EXCEPTION_MS` in all.
  */
 export class Reordering {
   readonly #selfId: NodeId;
   /** The ring when it last had a holder. */
   #order: readonly NodeId[] = [];
-  #previousHolder: NodeId | undefined;
+  /** The previous holder. */
+  #previous: NodeId = '';
   #exception: RingException | undefined;
+  #beganAt: Millis = 0;
   #endsAt: Millis = 0;
 
   constructor(selfId: NodeId) {
@@ -53,27 +62,32 @@ export class Reordering {
     this.#order = position.order;
     if (before[0] === position.order[0]) return;
     const isHolder = position.order[0] === this.#selfId;
-    this.#previousHolder = isHolder ? position.others[0] : before[0];
+    this.#previous = (isHolder ? position.others[0] : before[0]) ?? '';
     this.#exception = isHolder ? holderException(position) : this.#overtaken(before, isAdopter);
+    this.#beganAt = now;
     this.#endsAt = now + ROUTER_LAG_MS;
   }
 
   /** Call at least once a second. */
-  exceptionAt(now: Millis, isSilent: (id: NodeId) => boolean): RingException | undefined {
-    if (now >= this.#endsAt) this.#exception = undefined;
-    if (this.#exception !== undefined && isSilent(this.#previousHolder ?? ''))
-      this.#endsAt = now + ROUTER_LAG_MS;
+  exceptionAt(
+    now: Millis,
+    stateOf: (id: NodeId) => 'answering' | 'silent' | 'skipped',
+  ): RingException | undefined {
+    if (this.#exception === undefined) return undefined;
+    const state = this.#previous === this.#selfId ? 'answering' : stateOf(this.#previous);
+    if (now >= this.#endsAt || state === 'skipped') this.#exception = undefined;
+    else if (state === 'silent')
+      this.#endsAt = Math.min(now + ROUTER_LAG_MS, this.#beganAt + LONGEST_EXCEPTION_MS);
     return this.#exception;
   }
 
   /** The exception of a host that is not the new holder. */
   #overtaken(before: readonly NodeId[], isAdopter: boolean): RingException | undefined {
     const [holder = ''] = this.#order;
-    const [previous = ''] = before;
     if (!before.includes(holder)) return undefined;
     const wasAt = before.indexOf(this.#selfId);
-    const from = { host: previous, maxHops: 1 };
-    if (isAdopter && wasAt > 0) return { from, maxHops: 2, to: null };
+    const from = { host: this.#previous, maxHops: 1 };
+    if (isAdopter && wasAt > 0) return { from, maxHops: ANY_HOPS, to: null };
     if (before[wasAt + 1] !== holder || before.at(-1) === holder) return undefined;
     return wasAt > 0 ? { from, to: null } : { maxHops: 0, to: isAdopter ? null : holder };
   }
@@ -81,5 +95,5 @@ export class Reordering {
 
 function holderException({ order, second }: RingPosition): RingException | undefined {
   if (second === undefined || order.length < MAX_FORMER_OWNERS) return undefined;
-  return { from: { host: second, maxHops: MAX_FORMER_OWNERS - 1 }, to: null };
+  return { from: { host: second, maxHops: ANY_HOPS }, to: null };
 }

@@ -27,7 +27,7 @@ import { type ClusterState, emptyState, type Member } from '../../cluster/state/
 import type { NodeId } from '../../raft/types.ts';
 import type { Link } from '../../vip/ports.ts';
 import type { ConnectionCounts, SpreadMarker, SpreadState } from '../../vip/responder.ts';
-import { untilAnsweredElsewhere } from './handover.ts';
+import { untilAnsweredElsewhere } from './linger.ts';
 import type { LinkMembers } from './link-members.ts';
 import type { PoolInterfaces } from './pool-interfaces.ts';
 import { canServe, PASSIVE_ROUNDS, SpreadLink, type SpreadLinkDeps } from './spread-link.ts';

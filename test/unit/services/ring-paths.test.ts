@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defined } from '../../../src/base/assert.ts';
-import { MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
+import { FRESH_MOVE_MS, MAX_FORMER_OWNERS } from '../../../src/cluster/state/former-owners.ts';
 import { Reordering } from '../../../src/services/holder/reordering.ts';
 import { nextHopsOf, ROUTER_LAG_MS, ringOf } from '../../../src/services/holder/ring.ts';
 import type { NextHops } from '../../../src/vip/responder.ts';
@@ -89,7 +89,7 @@ function hopsAfter(
     ids.filter((id) => !(isAffected && skipped.includes(id))).map((id) => [id, id]),
   );
   const holderReachesAll = !skipped.includes(position.order[0] ?? '');
-  const exception = holderReachesAll ? reordering.exceptionAt(0, () => false) : undefined;
+  const exception = holderReachesAll ? reordering.exceptionAt(0, () => 'answering') : undefined;
   return nextHopsOf(position, macs, exception);
 }
 
@@ -217,6 +217,24 @@ test('an exception lasts through the pause of the previous holder, and then ends
   assert.deepEqual(queuedPath(), [fourth.mac, third.mac, first.mac]);
 });
 
+test('an exception ends when the previous holder is gone, although its silence goes on', () => {
+  const reordering = new Reordering('n2');
+  const facts = { selfId: 'n2', isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
+  const position = defined(ringOf({ ...facts, owner: 'n2', formers: ids.toReversed() }), 'a ring');
+  reordering.follow(position, false, 0);
+  assert.ok(reordering.exceptionAt(1_000, () => 'silent'));
+  reordering.exceptionAt(2_000, () => 'skipped');
+  assert.equal(
+    reordering.exceptionAt(2_100, () => 'silent'),
+    undefined,
+  );
+  const flapping = new Reordering('n2');
+  flapping.follow(position, false, 0);
+  const seconds = Array.from({ length: 20 }, (_, at) => at);
+  const lasted = seconds.filter((at) => flapping.exceptionAt(at * 1_000, () => 'silent'));
+  assert.equal(lasted.at(-1), 7);
+});
+
 test('a packet that comes back is not passed to a host whose agent has stopped', async () => {
   const { segment, cluster, first, second } = await begin({ hasOneOwner: true });
   const third = defined(cluster.hosts[2], 'a host');
@@ -231,6 +249,13 @@ test('a packet that comes back is not passed to a host whose agent has stopped',
   cluster.start(first);
   await segment.run(SETTLED_MS);
   assert.deepEqual(hops(), { next: third.mac, second: first.mac });
+  await segment.run(FRESH_MOVE_MS);
+  cluster.kill(first);
+  first.isPlugged = false;
+  await segment.run(10_000);
+  first.isPlugged = true;
+  await segment.run(SETTLED_MS);
+  assert.deepEqual(hops(), { next: third.mac }, 'while the host boots');
 });
 
 test('a packet is not led to a returned owner that cannot reach the last host', async () => {
@@ -279,6 +304,8 @@ for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3
       cluster.move(vip, hostAt(following));
       await segment.run(500);
       await checkMove(first, hostAt(following));
+      cluster.move(vip, null);
+      assertVisits(pathAt(hostAt(following)), served, 'between two owners');
     });
   }
 }
