@@ -116,7 +116,7 @@ export class LinkMembers {
     peer.agent.poll(mayBeStopping);
   }
 
-  /** Whether the member has ever answered, and {@link watchAgent} has not found its agent stopped. */
+  /** Whether the member has answered, and {@link watchAgent} has not found its agent stopped. */
   mayBeRunning(id: NodeId): boolean {
     const peer = this.#recent(id);
     return peer?.mac != null && peer.agent?.isStopped !== true;

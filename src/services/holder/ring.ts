@@ -13,7 +13,6 @@
  * and never reach n1. So a host whose place is in doubt has a *second hop*, for the packets that
  * come from its next hop. reordering.ts has the rules for the first seconds after such a change.
  */
-import { isDeepStrictEqual } from 'node:util';
 import { type FormerOwner, MAX_FORMER_OWNERS } from '../../cluster/state/former-owners.ts';
 import type { Millis, NodeId } from '../../raft/types.ts';
 import type { HopException, NextHops } from '../../vip/responder.ts';
@@ -130,5 +129,6 @@ export function nextHopsOf(
 /** `a` is undefined while the kernel has not been given any next hops. */
 export function areSameHops(a: NextHops | null | undefined, b: NextHops | null): boolean {
   if (a == null || b === null) return a === b;
-  return a.next === b.next && a.second === b.second && isDeepStrictEqual(a.exception, b.exception);
+  const isSameException = JSON.stringify(a.exception) === JSON.stringify(b.exception);
+  return a.next === b.next && a.second === b.second && isSameException;
 }

@@ -154,7 +154,7 @@ test('a packet visits every other former owner if one is gone', () => {
   }
 });
 
-/** A host may have neither rule, or may fail to recognize its senders because MACs are rewritten. */
+/** A host may have neither rule, or may not recognize its senders because MACs are rewritten. */
 const HOST_KINDS = {
   usual: (hops: NextHops): NextHops => hops,
   plain: ({ next }: NextHops): NextHops => ({ next }),
