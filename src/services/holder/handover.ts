@@ -251,7 +251,7 @@ export class ConnectionHandover {
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
     const position = ringOf({
       selfId,
-      owner: owner ?? this.#leavingHolder(address, formers),
+      owner: owner ?? this.#leavingHolder(address),
       isOwnerLost,
       formers,
       hasAdopted: hasAdopted(address),
@@ -297,14 +297,17 @@ export class ConnectionHandover {
   }
 
   /**
-   * While the VIP is between two owners, its previous holder still gets the clients' packets. An
-   * adopter that has yielded must stay behind that host, although its own record comes first.
+   * While the VIP is between two owners, its previous holder still gets the clients' packets, and
+   * must stay first in the ring. An unrecorded member could come ahead of it: this host's own
+   * adoption always does, and another member's does because the record of a failover is backdated.
+   * A host without a second hop takes that order all the same, as packets could circle in its own.
    */
-  #leavingHolder(address: string, formers: readonly NodeId[]): NodeId | null {
-    const { selfId, hasAdopted } = this.#deps;
-    const holder = this.#rings.get(address)?.position.order[0];
-    const hasYielded = this.#displaced.get(address)?.id === selfId && !hasAdopted(address);
-    return hasYielded && holder !== selfId && holder === formers[1] ? (holder ?? null) : null;
+  #leavingHolder(address: string): NodeId | null {
+    const ring = this.#rings.get(address);
+    if (ring?.next?.second === undefined || this.#deps.hasAdopted(address)) return null;
+    const [latest] = this.#state.services?.formerOwners?.get(address) ?? [];
+    const isLeaving = this.#displaced.has(address) && ring.position.order[0] === latest?.id;
+    return isLeaving ? (latest?.id ?? null) : null;
   }
 
   #stateOf(former: FormerOwner): FormerState {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { silentLogger } from '../../../src/base/log.ts';
+import { recordOf, revocationStamp } from '../../../src/cluster/state/former-owners.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import {
   ConnectionHandover,
@@ -28,7 +29,7 @@ const places = {
   place: () => ({ interface: 'eth0' }),
 } as unknown as PoolInterfaces;
 
-function begin(macOf: () => string | undefined) {
+function begin(macOf: (id: string) => string | undefined, first = state) {
   const due: (() => void)[] = [];
   const runTimers = (): void => {
     for (const step of due.splice(0)) step();
@@ -44,7 +45,8 @@ function begin(macOf: () => string | undefined) {
     hasAdopted: () => false,
     membersOn: () => ({
       macOf,
-      connectionsMacOf: () => macOf() ?? presumedMac,
+      connectionsMacOf: ({ id }: { id: string }) => macOf(id) ?? presumedMac,
+      mayBeRunning: () => true,
       presumeSilent: () => undefined,
       probes: { probe: () => new Promise(() => undefined) },
     }),
@@ -73,7 +75,7 @@ function begin(macOf: () => string | undefined) {
     },
   } as unknown as ConnectionHandoverDeps;
   const handover = new ConnectionHandover(deps, places);
-  handover.follow(state);
+  handover.follow(first);
   return {
     handover,
     tracked,
@@ -114,6 +116,29 @@ test('if conntrack cannot be read, the kernel stops dropping unknown packets', a
   await setImmediate();
   runTimers();
   assert.deepEqual([handover.isReady(vip), next()], [true, null]);
+});
+
+test('an owner that has noticed an adopter passes packets to it while the VIP is revoked', async () => {
+  const members = ['a', 'b', 'c'].map((id) => ({ id, macs: [`mac of ${id}`] }));
+  const stateWith = (revoked: boolean, ...records: object[]): ClusterState =>
+    ({
+      ...state,
+      members,
+      services: {
+        ...state.services,
+        assignments: new Map([[vip, { owner: 'a', revoked }]]),
+        formerOwners: new Map([[vip, [...records, { id: 'b', releasedWallMs: -60_000 }]]]),
+      },
+    }) as unknown as ClusterState;
+  const { handover, runTimers, endDump, next } = begin((id) => `mac of ${id}`, stateWith(false));
+  endDump();
+  await setImmediate();
+  runTimers();
+  handover.displace(vip, 'mac of c');
+  assert.equal(next(), 'mac of c');
+  // The record of a failover is backdated, to before the owner noticed the adopter.
+  handover.follow(stateWith(true, recordOf('a', revocationStamp(0, [true]))));
+  assert.equal(next(), 'mac of c');
 });
 
 test('a ring outlasts a missing interface, and follows one that is recreated', () => {
