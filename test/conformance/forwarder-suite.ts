@@ -60,7 +60,7 @@ export interface ForwarderWorld {
   /** The VIP comes to the holder, or leaves it. */
   moveVip(here: boolean): Promise<void>;
   /** One connection, from its beginning to its end. */
-  ask(from: Place): Promise<Answer>;
+  ask(from: Place, localPort?: number): Promise<Answer>;
   /** One datagram and its answer. */
   askUdp(from: Place): Promise<Answer>;
   /** Many connections: how many each server answered. */
@@ -273,8 +273,10 @@ function keepingPorts(bench: Bench): void {
   test("preserves the client's source port", async () => {
     const { world } = bench;
     await bench.set([bench.remote(1)]);
-    for (const place of ['client', 'member', 'pod'] as const) {
-      const answer = await world.ask(place);
+    for (const [at, place] of (['client', 'member', 'pod'] as const).entries()) {
+      // The kernel must change a port that another host's recent connection has used. So each host
+      // takes one of its own, below the ephemeral ports.
+      const answer = await world.ask(place, 5_000 + at);
       assert.ok('server' in answer, JSON.stringify(answer));
       assert.equal(answer.keptPort, true, place);
     }

@@ -271,8 +271,8 @@ class NamespaceWorld implements ForwarderWorld {
     run(`ip addr ${what}`);
   }
 
-  ask(from: Place): Promise<Answer> {
-    return this.#at(from).do('ask', this.#target());
+  ask(from: Place, localPort?: number): Promise<Answer> {
+    return this.#at(from).do('ask', { ...this.#target(), ...(localPort && { localPort }) });
   }
 
   askUdp(from: Place): Promise<Answer> {
