@@ -251,7 +251,7 @@ export class ConnectionHandover {
     const isOwnerLost = owner !== null && this.#hasLostOwner(address);
     const position = ringOf({
       selfId,
-      owner: owner ?? this.#leavingHolder(address),
+      owner,
       isOwnerLost,
       formers,
       hasAdopted: hasAdopted(address),
@@ -292,22 +292,9 @@ export class ConnectionHandover {
       this.#rings.set(address, ring);
       if (!isComplete) void this.#complete(address, ring);
     }
-    if (owner !== null || hasAdopted(address))
-      this.#rings.get(address)?.reordering.follow(position, displaced?.id === selfId, clock.now());
-  }
-
-  /**
-   * While the VIP is between two owners, its previous holder still gets the clients' packets, and
-   * must stay first in the ring. An unrecorded member could come ahead of it: this host's own
-   * adoption always does, and another member's does because the record of a failover is backdated.
-   * A host without a second hop takes that order all the same, as packets could circle in its own.
-   */
-  #leavingHolder(address: string): NodeId | null {
-    const ring = this.#rings.get(address);
-    if (ring?.next?.second === undefined || this.#deps.hasAdopted(address)) return null;
-    const [latest] = this.#state.services?.formerOwners?.get(address) ?? [];
-    const isLeaving = this.#displaced.has(address) && ring.position.order[0] === latest?.id;
-    return isLeaving ? (latest?.id ?? null) : null;
+    const isRevoked = owner === null && !hasAdopted(address);
+    const change = { isAdopter: displaced?.id === selfId, isRevoked };
+    this.#rings.get(address)?.reordering.follow(position, change, clock.now());
   }
 
   #stateOf(former: FormerOwner): FormerState {

@@ -15,6 +15,8 @@
  * - An adopter that yields drops its clients' packets, because its ring may have a fifth host. When
  *   the VIP later returns to a former owner, the adopter does not know which hosts are ahead of it.
  *   So it passes on only the packets that have come from the new holder through the previous one.
+ * - An owner has noticed an adopter, and is failed over. Its backdated record puts the adopter
+ *   ahead of it, before any new holder is known. So it drops its clients' packets too.
  */
 
 import { SILENCE_GRACE_MS } from '../../base/silence.ts';
@@ -25,22 +27,34 @@ import { type RingPosition, ROUTER_LAG_MS } from './ring.ts';
 
 type RingException = HopException<NodeId>;
 
+export interface ChangeFacts {
+  /** Whether this host has adopted the VIP, now or earlier, and has no record of that. */
+  readonly isAdopter: boolean;
+  /** Whether the VIP is between two owners, and this host does not hold it. */
+  readonly isRevoked: boolean;
+}
+
 /** A packet that has made more hops is not passed on anyway. */
 const ANY_HOPS = MAX_FORMER_OWNERS - 1;
-/** A pause that the full grace outlasts, and the usual time after it. */
-const LONGEST_EXCEPTION_MS: Millis = SILENCE_GRACE_MS + ROUTER_LAG_MS;
+/**
+ * How long an exception outlasts a pause of the previous holder. A client that has waited through a
+ * pause of 5 s retransmits at 6.2 s, and the exception must have ended by then.
+ */
+const AFTER_PAUSE_MS: Millis = 500;
+const LONGEST_EXCEPTION_MS: Millis = SILENCE_GRACE_MS + AFTER_PAUSE_MS;
 
 /**
  * Invariants:
  *
- * - An exception begins only when the ring gets another holder, and replaces the previous one.
+ * - An exception begins only when another host becomes the first, and replaces the previous one.
  * - It ends for good `ROUTER_LAG_MS` after that, or as soon as the previous holder is skipped.
  * - A paused machine that resumes passes its queued packets on before it has read the log. So the
- *   time starts again while the previous holder is silent, up to `LONGEST_EXCEPTION_MS` in all.
+ *   exception outlasts the previous holder's silence, up to `LONGEST_EXCEPTION_MS` in all.
  */
 export class Reordering {
   readonly #selfId: NodeId;
-  /** The ring when it last had a holder. */
+  /** The ring's first host, and the order that the next change is compared with. */
+  #first: NodeId = '';
   #order: readonly NodeId[] = [];
   /** The previous holder. */
   #previous: NodeId = '';
@@ -52,18 +66,17 @@ export class Reordering {
     this.#selfId = selfId;
   }
 
-  /**
-   * Call whenever the ring is computed, except while the VIP is between two owners.
-   *
-   * @param isAdopter whether this host has adopted the VIP, now or earlier, and has no record of it
-   */
-  follow(position: RingPosition, isAdopter: boolean, now: Millis): void {
+  /** Call whenever the ring is computed. */
+  follow(position: RingPosition, facts: ChangeFacts, now: Millis): void {
+    const [first = ''] = position.order;
     const before = this.#order;
-    this.#order = position.order;
-    if (before[0] === position.order[0]) return;
-    const isHolder = position.order[0] === this.#selfId;
-    this.#previous = (isHolder ? position.others[0] : before[0]) ?? '';
-    this.#exception = isHolder ? holderException(position) : this.#overtaken(before, isAdopter);
+    // Between two owners, an adopter's own record puts it first, wherever packets really enter.
+    if (!(facts.isAdopter && facts.isRevoked)) this.#order = position.order;
+    if (first === this.#first) return;
+    this.#first = first;
+    const isFirst = first === this.#selfId;
+    this.#previous = (isFirst ? position.others[0] : before[0]) ?? '';
+    this.#exception = isFirst ? holderException(position) : this.#overtaken(before, facts);
     this.#beganAt = now;
     this.#endsAt = now + ROUTER_LAG_MS;
   }
@@ -75,21 +88,26 @@ export class Reordering {
   ): RingException | undefined {
     if (this.#exception === undefined) return undefined;
     const state = this.#previous === this.#selfId ? 'answering' : stateOf(this.#previous);
+    if (state === 'silent') {
+      const extended = Math.min(now + AFTER_PAUSE_MS, this.#beganAt + LONGEST_EXCEPTION_MS);
+      this.#endsAt = Math.max(this.#endsAt, extended);
+    }
     if (now >= this.#endsAt || state === 'skipped') this.#exception = undefined;
-    else if (state === 'silent')
-      this.#endsAt = Math.min(now + ROUTER_LAG_MS, this.#beganAt + LONGEST_EXCEPTION_MS);
     return this.#exception;
   }
 
   /** The exception of a host that is not the new holder. */
-  #overtaken(before: readonly NodeId[], isAdopter: boolean): RingException | undefined {
-    const [holder = ''] = this.#order;
-    if (!before.includes(holder)) return undefined;
+  #overtaken(before: readonly NodeId[], facts: ChangeFacts): RingException | undefined {
+    const { isAdopter, isRevoked } = facts;
+    const holder = this.#first;
+    if (before.indexOf(holder) < 1) return undefined;
     const wasAt = before.indexOf(this.#selfId);
     const from = { host: this.#previous, maxHops: 1 };
     if (isAdopter && wasAt > 0) return { from, maxHops: ANY_HOPS, to: null };
     if (before[wasAt + 1] !== holder || before.at(-1) === holder) return undefined;
-    return wasAt > 0 ? { from, to: null } : { maxHops: 0, to: isAdopter ? null : holder };
+    return wasAt > 0
+      ? { from, to: null }
+      : { maxHops: 0, to: isAdopter || isRevoked ? null : holder };
   }
 }
 

@@ -36,7 +36,7 @@ function begin(macOf: (id: string) => string | undefined, first = state) {
   };
   let endDump = (): void => undefined;
   let failDump = (_error: Error): void => undefined;
-  let next: string | null | undefined;
+  let written: NextHops | null | undefined;
   const tracked: unknown[] = [];
   const deps = {
     selfId: 'a',
@@ -69,7 +69,7 @@ function begin(macOf: (id: string) => string | undefined, first = state) {
           failDump = reject;
         }),
       forward(_address: string, hops: NextHops | null) {
-        next = hops?.next ?? null;
+        written = hops;
         return true;
       },
     },
@@ -82,7 +82,8 @@ function begin(macOf: (id: string) => string | undefined, first = state) {
     runTimers,
     endDump: () => endDump(),
     failDump: () => failDump(new Error('no conntrack')),
-    next: () => next,
+    next: () => (written === null ? null : written?.next),
+    hops: () => written,
   };
 }
 
@@ -118,7 +119,7 @@ test('if conntrack cannot be read, the kernel stops dropping unknown packets', a
   assert.deepEqual([handover.isReady(vip), next()], [true, null]);
 });
 
-test('an owner that has noticed an adopter passes packets to it while the VIP is revoked', async () => {
+test('an owner that is failed over does not pass the packets of an adopter to the last host', async () => {
   const members = ['a', 'b', 'c'].map((id) => ({ id, macs: [`mac of ${id}`] }));
   const stateWith = (revoked: boolean, ...records: object[]): ClusterState =>
     ({
@@ -130,7 +131,10 @@ test('an owner that has noticed an adopter passes packets to it while the VIP is
         formerOwners: new Map([[vip, [...records, { id: 'b', releasedWallMs: -60_000 }]]]),
       },
     }) as unknown as ClusterState;
-  const { handover, runTimers, endDump, next } = begin((id) => `mac of ${id}`, stateWith(false));
+  const { handover, runTimers, endDump, next, hops } = begin(
+    (id) => `mac of ${id}`,
+    stateWith(false),
+  );
   endDump();
   await setImmediate();
   runTimers();
@@ -138,7 +142,7 @@ test('an owner that has noticed an adopter passes packets to it while the VIP is
   assert.equal(next(), 'mac of c');
   // The record of a failover is backdated, to before the owner noticed the adopter.
   handover.follow(stateWith(true, recordOf('a', revocationStamp(0, [true]))));
-  assert.equal(next(), 'mac of c');
+  assert.deepEqual(hops(), { next: 'mac of b', exception: { maxHops: 0, to: null } });
 });
 
 test('a ring outlasts a missing interface, and follows one that is recreated', () => {

@@ -53,6 +53,7 @@ function assertNoReset(
   if (!path.includes(DROPPED)) assertVisits(path, hosts, situation);
 }
 
+const plainMove = { isAdopter: false, isRevoked: false };
 const ids = ['n1', 'n2', 'n3', 'n4'];
 
 /** What the log says of a VIP. Each host's ID also serves as its MAC. */
@@ -79,7 +80,8 @@ function hopsAfter(
   const reordering = new Reordering(selfId);
   for (const [at, position] of positions.entries()) {
     const now = at === 0 ? -SETTLED_MS : 0;
-    if (position !== null && stages[at]?.owner !== null) reordering.follow(position, false, now);
+    const isRevoked = stages[at]?.owner === null;
+    if (position !== null) reordering.follow(position, { ...plainMove, isRevoked }, now);
   }
   const position = positions.at(-1);
   // The last host has no table, unless it has kept one.
@@ -221,7 +223,7 @@ test('an exception ends when the previous holder is gone, although its silence g
   const reordering = new Reordering('n2');
   const facts = { selfId: 'n2', isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
   const position = defined(ringOf({ ...facts, owner: 'n2', formers: ids.toReversed() }), 'a ring');
-  reordering.follow(position, false, 0);
+  reordering.follow(position, plainMove, 0);
   assert.ok(reordering.exceptionAt(1_000, () => 'silent'));
   reordering.exceptionAt(2_000, () => 'skipped');
   assert.equal(
@@ -229,10 +231,10 @@ test('an exception ends when the previous holder is gone, although its silence g
     undefined,
   );
   const flapping = new Reordering('n2');
-  flapping.follow(position, false, 0);
+  flapping.follow(position, plainMove, 0);
   const seconds = Array.from({ length: 20 }, (_, at) => at);
   const lasted = seconds.filter((at) => flapping.exceptionAt(at * 1_000, () => 'silent'));
-  assert.equal(lasted.at(-1), 7);
+  assert.equal(lasted.at(-1), 5);
 });
 
 test('a packet that comes back is not passed to a host whose agent has stopped', async () => {
@@ -305,7 +307,7 @@ for (const earlier of [[], [1], [3], [1, 2], [2, 1], [3, 2, 1], [2, 1, 3], [1, 3
       await segment.run(500);
       await checkMove(first, hostAt(following));
       cluster.move(vip, null);
-      assertVisits(pathAt(hostAt(following)), served, 'between two owners');
+      assertNoReset(pathAt(hostAt(following)), served, 'between two owners');
     });
   }
 }
