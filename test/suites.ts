@@ -174,7 +174,7 @@ export const core: Suite = {
 
 /**
  * Files that run with no other alongside. A kubeadm cluster needs both cores of a small machine,
- * as do the largest nftables tables, and three real-time agents with 1,024 VIPs. The default timing
+ * as do the largest nftables tables, and real-time agents with a thousand VIPs. The default timing
  * leaves no slack for other labs. Neither does the proxy, which sheds clients after half a second
  * without a CPU, in the tests that allow it no failure or give it 100 connections a second.
  */
@@ -187,6 +187,7 @@ export function runsAlone(file: string): boolean {
     'lab/balancing/lb-places',
     'lab/balancing/matrix',
     'lab/balancing/two-faults',
+    'lab/services/holder',
     'lab/vip/many-vips',
     'lab/failover/default-timing',
     'packages/ansible-kubeadm',
