@@ -474,7 +474,7 @@ export class ConnectionHandover {
       }
       if (unknown.length === 0) await table.probes.check(members, 0, roleOf);
       else await table.probes.probe(unknown);
-      // A drained member has the short grace, whether or not its agent runs.
+      // The agent matters for a second hop, and for the grace of a member that is not drained.
       const watched = rings.flatMap(({ released, position }) => [
         ...released.filter((id) => this.#roleOf(id, true) === 'released'),
         ...(position.second === undefined ? [] : [position.second]),
