@@ -261,7 +261,8 @@ suite('HTTP through the VIP', () => {
       async () => {
         const { frontends } = await cluster.status(holder);
         const later = frontends.find(({ name }) => name === 'later');
-        return later?.dataPathReason?.includes(`no such file or directory, open '${lacking}'`);
+        const reason = later?.dataPathReason ?? '';
+        return reason.includes('no such file or directory') && reason.includes(lacking);
       },
       { what: 'the reason' },
     );
