@@ -292,8 +292,8 @@ scenario('what a host has opened after a kill survives a move to that host', asy
   await using streams = await scene.traffic({ everyMs: 0, streams: 12 }, faulty);
   await repair();
   await untilSound(scene);
-  await holder.must(['transfer', faulty.name]);
-  await holderOtherThan(scene, holder);
+  // A voter that has just started is not eligible yet.
+  await moveTo(faulty);
   await assertServed([]);
   const { streamEnds, openStreams } = await streams.report();
   assert.deepEqual({ streamEnds, openStreams }, { streamEnds: [], openStreams: 12 });
