@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
-import { after, test } from 'node:test';
+import { after, type TestContext, test } from 'node:test';
 import { defined } from '../../src/base/assert.ts';
 import { parseIp } from '../../src/base/ip.ts';
 import { atOnce } from '../../src/base/slices.ts';
@@ -92,6 +92,14 @@ for (const { vip, client, ttlAt } of families) {
   const passedOn = async (...frames: Buffer[]): Promise<Buffer[]> =>
     (await sentAfter(frames)).filter((frame) => isFor(NEXT, frame));
 
+  /** Counts the segments that reach this host's own stack, which would reset them. */
+  const deliveryCounter = (t: TestContext): (() => number) => {
+    const chain = 'chain c { type filter hook prerouting priority raw; tcp sport 0 counter drop; }';
+    run(`nft table inet delivered { ${chain}; }`);
+    t.after(() => run('nft delete table inet delivered'));
+    return () => Number(/packets (\d+)/.exec(run('nft list table inet delivered'))?.[1]);
+  };
+
   const begin = (): void =>
     withRights(UNIT_RIGHTS, () => {
       handovers.track(vip, { index: interfaceIndex('eth0'), mac });
@@ -109,8 +117,9 @@ for (const { vip, client, ttlAt } of families) {
     assert.deepEqual(await passedOn(segment(2, ACK)), []);
   });
 
-  test(`${vip}: the sender and the hops made choose among the next hosts, as in the fake`, async () => {
+  test(`${vip}: the sender and the hops made choose among the next hosts, as in the fake`, async (t) => {
     begin();
+    const countDelivered = deliveryCounter(t);
     const [second, other] = ['02:00:00:00:00:02', '02:00:00:00:00:03'];
     const hosts = [NEXT, second, other];
     for (const hops of [
@@ -135,14 +144,13 @@ for (const { vip, client, ttlAt } of families) {
         }
       }
     }
+    assert.equal(countDelivered(), 0, 'a packet that is not passed on is dropped');
+    await sentAfter([segment(2, ACK, 12)]);
+    assert.equal(countDelivered(), 1, 'unless it has made all its hops');
   });
 
   test(`${vip}: a client's unknown connection is dropped until the table is ready`, async (t) => {
-    const chain = 'chain c { type filter hook prerouting priority raw; tcp sport 0 counter drop; }';
-    run(`nft table inet delivered { ${chain}; }`);
-    t.after(() => run('nft delete table inet delivered'));
-    const countDelivered = (): number =>
-      Number(/packets (\d+)/.exec(run('nft list table inet delivered'))?.[1]);
+    const countDelivered = deliveryCounter(t);
     const isDelivered = async (frame: Buffer): Promise<boolean> => {
       const before = countDelivered();
       assert.deepEqual(await passedOn(frame), []);
