@@ -261,8 +261,7 @@ suite('HTTP through the VIP', () => {
       async () => {
         const { frontends } = await cluster.status(holder);
         const later = frontends.find(({ name }) => name === 'later');
-        const reason = later?.dataPathReason ?? '';
-        return reason.includes('no such file or directory') && reason.includes(lacking);
+        return later?.dataPathReason?.includes(`no such file or directory, stat '${lacking}'`);
       },
       { what: 'the reason' },
     );
