@@ -65,6 +65,8 @@ export interface HopException<Host> {
   readonly maxHops?: number;
   /** Null drops the packets. */
   readonly to: Host | null;
+  /** On the agent's clock. The kernel ends the exception then, even if the agent does not run. */
+  readonly until: Millis;
 }
 
 /**

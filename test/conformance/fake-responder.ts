@@ -18,14 +18,18 @@ import type {
 /**
  * The MAC to which the responder passes a packet, after members have passed it on `made` times.
  * Null if it drops the packet.
+ *
+ * @param now by default, a time before the exception's end
  */
 export function chosenHop(
   { next, second = next, exception }: NextHops,
   made: number,
   sender: string,
+  now: Millis = -Infinity,
 ): string | null {
   const limit = exception?.from?.host === sender ? exception.from : exception;
-  if (exception !== undefined && made <= (limit?.maxHops ?? -1)) return exception.to;
+  if (exception !== undefined && now < exception.until && made <= (limit?.maxHops ?? -1))
+    return exception.to;
   return sender === next ? second : next;
 }
 

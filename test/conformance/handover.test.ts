@@ -8,6 +8,7 @@ import { parseIp } from '../../src/base/ip.ts';
 import { atOnce } from '../../src/base/slices.ts';
 import { interfaceIndex } from '../../src/linux/libc.ts';
 import { UNIT_RIGHTS, withRights } from '../../src/linux/process/capabilities.ts';
+import { rawNow } from '../../src/linux/process/clock.ts';
 import { ebpfResponders } from '../../src/linux/responder/responder.ts';
 import { parseMac } from '../../src/vip/arp.ts';
 import { probeCodec } from '../../src/vip/frames.ts';
@@ -122,14 +123,20 @@ for (const { vip, client, ttlAt } of families) {
     const countDelivered = deliveryCounter(t);
     const [second, other] = ['02:00:00:00:00:02', '02:00:00:00:00:03'];
     const hosts = [NEXT, second, other];
-    for (const hops of [
-      { next: NEXT },
-      { next: NEXT, second },
-      { next: NEXT, exception: { maxHops: 0, to: other } },
-      { next: NEXT, exception: { from: { host: other, maxHops: 1 }, to: null } },
-      { next: NEXT, second, exception: { from: { host: NEXT, maxHops: 1 }, maxHops: 2, to: null } },
-      { next: NEXT, second, exception: { from: { host: second, maxHops: 3 }, to: null } },
-    ]) {
+    const exceptions = [
+      { maxHops: 0, to: other },
+      { from: { host: other, maxHops: 1 }, to: null },
+      { from: { host: NEXT, maxHops: 1 }, maxHops: 2, to: null },
+      { from: { host: second, maxHops: 3 }, to: null },
+    ];
+    const [past, future] = [rawNow(), rawNow() + 3_600_000];
+    const cases = [{ next: NEXT }, { next: NEXT, second }].flatMap((usual) => [
+      usual,
+      ...[past, future].flatMap((until) =>
+        exceptions.map((it) => ({ ...usual, exception: { ...it, until } })),
+      ),
+    ]);
+    for (const hops of cases) {
       handovers.forward(vip, hops);
       for (const sender of [peerMac, ...hosts]) {
         for (const [made, ttl] of [64, 15, 14, 13].entries()) {
@@ -138,7 +145,7 @@ for (const { vip, client, ttlAt } of families) {
           const sent = await sentAfter([frame]);
           assert.deepEqual(
             hosts.filter((host) => sent.some((it) => isFor(host, it))),
-            hosts.filter((host) => host === chosenHop(hops, made, sender)),
+            hosts.filter((host) => host === chosenHop(hops, made, sender, rawNow())),
             JSON.stringify({ hops, sender, made }),
           );
         }
@@ -147,6 +154,16 @@ for (const { vip, client, ttlAt } of families) {
     assert.equal(countDelivered(), 0, 'a packet that is not passed on is dropped');
     await sentAfter([segment(2, ACK, 12)]);
     assert.equal(countDelivered(), 1, 'unless it has made all its hops');
+  });
+
+  test(`${vip}: the kernel ends a drop on time, without the agent`, async () => {
+    begin();
+    const endsAt = rawNow() + 500;
+    handovers.forward(vip, { next: NEXT, exception: { maxHops: 0, to: null, until: endsAt } });
+    const isPassedOn = async (): Promise<boolean> => (await passedOn(segment(2, ACK))).length > 0;
+    await until(isPassedOn, { what: 'the end of the drop' });
+    // A time daemon may make the kernel's clock run faster than the agent's.
+    assert.ok(rawNow() > endsAt - 50, 'the drop has not ended early');
   });
 
   test(`${vip}: a client's unknown connection is dropped until the table is ready`, async (t) => {

@@ -32,6 +32,8 @@ struct handover {
   __u64 sender_ttl;
   /* Where those packets go. 0 drops them. */
   __u64 exception_mac;
+  /* When the exception ends, in nanoseconds of CLOCK_MONOTONIC. */
+  __u64 exception_until;
   __u64 is_spread;
   /* For a ring: set once `flows` has the host's older connections, and `next_mac` is chosen. */
   __u64 is_steered;

@@ -39,7 +39,7 @@ static __always_inline __u64 next_in_ring(struct __sk_buff *skb, const struct ha
     return next;
   __u64 sender = load_source_mac(skb);
   __u64 limit = sender == handover->sender_mac ? sender_ttl : exception_ttl;
-  if (limit && ttl >= limit)
+  if (limit && ttl >= limit && bpf_ktime_get_ns() < handover->exception_until)
     return handover->exception_mac;
   return second && sender == next ? second : next;
 }

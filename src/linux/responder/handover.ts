@@ -33,14 +33,14 @@ import {
 import { Errno, unless } from '../libc.ts';
 import { type Connection, Conntrack, type Endpoint } from '../netlink/conntrack.ts';
 import { u32 } from '../netlink/message.ts';
-import { monotonicNow } from '../process/clock.ts';
+import { monotonicNow, rawNow } from '../process/clock.ts';
 import { type CiliumConnection, CiliumConnections } from './cilium-connections.ts';
 
 const HANDOVERS: MapShape = {
   type: MapType.hash,
   name: 'holdfast_moved',
   keyBytes: KEY_BYTES,
-  valueBytes: 104,
+  valueBytes: 112,
   maxEntries: 4_352,
   growsOnDemand: true,
 };
@@ -61,7 +61,7 @@ const RECENT: MapShape = {
 };
 
 /** Offsets in struct handover. */
-const [OPENED, CLOSED] = [88, 96];
+const [OPENED, CLOSED] = [96, 104];
 /** MIN_TTL + MAX_HOPS in handover.h: the lowest TTL of a packet that no member has passed on. */
 const CLIENT_TTL = 16;
 /** The unit of time in `flows`. */
@@ -309,9 +309,18 @@ function entryOf({ id, link, isSpread }: Tracked, hops?: NextHops | null): Buffe
     keyOf(exception?.from?.host),
     ttlOf(exception?.from?.maxHops),
     keyOf(exception?.to),
+    exception === undefined ? u64(0) : kernelTimeOf(exception.until),
     ...[isSpread, hops !== undefined].map((flag) => u64(Number(flag))),
   ];
   return Buffer.concat(fields, HANDOVERS.valueBytes);
+}
+
+/** Converts a time on the agent's clock to one of `bpf_ktime_get_ns`. */
+function kernelTimeOf(time: Millis): Buffer {
+  const milliseconds = Math.max(0, monotonicNow() + time - rawNow());
+  const bytes = Buffer.alloc(8);
+  bytes.writeBigUInt64LE(BigInt(Math.round(milliseconds * 1e6)));
+  return bytes;
 }
 
 /** struct flow */

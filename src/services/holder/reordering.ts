@@ -25,7 +25,7 @@ import type { Millis, NodeId } from '../../raft/types.ts';
 import type { HopException } from '../../vip/responder.ts';
 import { type RingPosition, ROUTER_LAG_MS } from './ring.ts';
 
-type RingException = HopException<NodeId>;
+type RingException = Omit<HopException<NodeId>, 'until'>;
 
 export interface ChangeFacts {
   /** Whether this host has adopted the VIP, now or earlier, and has no record of that. */
@@ -50,6 +50,8 @@ const LONGEST_EXCEPTION_MS: Millis = SILENCE_GRACE_MS + AFTER_PAUSE_MS;
  * - It ends for good `ROUTER_LAG_MS` after that, or as soon as the previous holder is skipped.
  * - A paused machine that resumes passes its queued packets on before it has read the log. So the
  *   exception outlasts the previous holder's silence, up to `LONGEST_EXCEPTION_MS` in all.
+ * - The kernel is told the latest end, so an agent that hangs or is killed prolongs no exception
+ *   beyond these limits.
  */
 export class Reordering {
   readonly #selfId: NodeId;
@@ -61,6 +63,8 @@ export class Reordering {
   #exception: RingException | undefined;
   #beganAt: Millis = 0;
   #endsAt: Millis = 0;
+  /** For the kernel. It does not follow `#endsAt`, because a late round would then leave a gap. */
+  #latestEnd: Millis = 0;
 
   constructor(selfId: NodeId) {
     this.#selfId = selfId;
@@ -79,21 +83,22 @@ export class Reordering {
     this.#exception = isFirst ? holderException(position) : this.#overtaken(before, facts);
     this.#beganAt = now;
     this.#endsAt = now + ROUTER_LAG_MS;
+    this.#latestEnd = this.#endsAt;
   }
 
   /** Call at least once a second. */
   exceptionAt(
     now: Millis,
     stateOf: (id: NodeId) => 'answering' | 'silent' | 'skipped',
-  ): RingException | undefined {
+  ): HopException<NodeId> | undefined {
     if (this.#exception === undefined) return undefined;
     const state = this.#previous === this.#selfId ? 'answering' : stateOf(this.#previous);
     if (state === 'silent') {
-      const extended = Math.min(now + AFTER_PAUSE_MS, this.#beganAt + LONGEST_EXCEPTION_MS);
-      this.#endsAt = Math.max(this.#endsAt, extended);
+      this.#latestEnd = this.#beganAt + LONGEST_EXCEPTION_MS;
+      this.#endsAt = Math.max(this.#endsAt, Math.min(now + AFTER_PAUSE_MS, this.#latestEnd));
     }
     if (now >= this.#endsAt || state === 'skipped') this.#exception = undefined;
-    return this.#exception;
+    return this.#exception && { ...this.#exception, until: this.#latestEnd };
   }
 
   /** The exception of a host that is not the new holder. */

@@ -10,6 +10,7 @@ import {
   type ConnectionHandoverDeps,
 } from '../../../src/services/holder/handover.ts';
 import type { PoolInterfaces } from '../../../src/services/holder/pool-interfaces.ts';
+import { ROUTER_LAG_MS } from '../../../src/services/holder/ring.ts';
 import type { NextHops } from '../../../src/vip/responder.ts';
 
 const vip = '10.0.0.200';
@@ -142,7 +143,8 @@ test('an owner that is failed over does not pass the packets of an adopter to th
   assert.equal(next(), 'mac of c');
   // The record of a failover is backdated, to before the owner noticed the adopter.
   handover.follow(stateWith(true, recordOf('a', revocationStamp(0, [true]))));
-  assert.deepEqual(hops(), { next: 'mac of b', exception: { maxHops: 0, to: null } });
+  const exception = { maxHops: 0, to: null, until: ROUTER_LAG_MS };
+  assert.deepEqual(hops(), { next: 'mac of b', exception });
 });
 
 test('a ring outlasts a missing interface, and follows one that is recreated', () => {

@@ -163,7 +163,10 @@ const HOST_KINDS = {
   blind: ({ next, exception }: NextHops): NextHops =>
     exception?.maxHops === undefined
       ? { next }
-      : { next, exception: { maxHops: exception.maxHops, to: exception.to } },
+      : {
+          next,
+          exception: { maxHops: exception.maxHops, to: exception.to, until: exception.until },
+        },
 };
 const kindMixtures = mixturesOf(['usual', 'plain', 'blind'] as const);
 
@@ -235,6 +238,31 @@ test('an exception ends when the previous holder is gone, although its silence g
   const seconds = Array.from({ length: 20 }, (_, at) => at);
   const lasted = seconds.filter((at) => flapping.exceptionAt(at * 1_000, () => 'silent'));
   assert.equal(lasted.at(-1), 5);
+});
+
+test('if the agent stops, the kernel ends an exception when the agent would have at the latest', () => {
+  const facts = { selfId: 'n2', isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
+  const position = defined(ringOf({ ...facts, owner: 'n2', formers: ids.toReversed() }), 'a ring');
+  const macs = new Map(ids.map((id) => [id, id]));
+  for (const state of ['answering', 'silent'] as const) {
+    const reordering = new Reordering('n2');
+    reordering.follow(position, plainMove, 0);
+    const hopsAt = (now: number): NextHops =>
+      defined(
+        nextHopsOf(
+          position,
+          macs,
+          reordering.exceptionAt(now, () => state),
+        ),
+        'next hops',
+      );
+    const lastWritten = hopsAt(0);
+    const sender = defined(lastWritten.exception?.from, 'an exception for a sender').host;
+    for (let now = 0; now < 10_000; now += 100) {
+      const expected = chosenHop(hopsAt(now), 1, sender);
+      assert.equal(chosenHop(lastWritten, 1, sender, now), expected, `${state} at ${now} ms`);
+    }
+  }
 });
 
 test('a packet that comes back is not passed to a host whose agent has stopped', async () => {
