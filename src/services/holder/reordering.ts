@@ -50,8 +50,8 @@ const LONGEST_EXCEPTION_MS: Millis = SILENCE_GRACE_MS + AFTER_PAUSE_MS;
  * - It ends for good `ROUTER_LAG_MS` after that, or as soon as the previous holder is skipped.
  * - A paused machine that resumes passes its queued packets on before it has read the log. So the
  *   exception outlasts the previous holder's silence, up to `LONGEST_EXCEPTION_MS` in all.
- * - The kernel is told the latest end, so an agent that hangs or is killed prolongs no exception
- *   beyond these limits.
+ * - The kernel is told the end too, so an agent that hangs or is killed prolongs no drop beyond
+ *   these limits.
  */
 export class Reordering {
   readonly #selfId: NodeId;
@@ -63,8 +63,6 @@ export class Reordering {
   #exception: RingException | undefined;
   #beganAt: Millis = 0;
   #endsAt: Millis = 0;
-  /** For the kernel. It does not follow `#endsAt`, because a late round would then leave a gap. */
-  #latestEnd: Millis = 0;
 
   constructor(selfId: NodeId) {
     this.#selfId = selfId;
@@ -83,7 +81,6 @@ export class Reordering {
     this.#exception = isFirst ? holderException(position) : this.#overtaken(before, facts);
     this.#beganAt = now;
     this.#endsAt = now + ROUTER_LAG_MS;
-    this.#latestEnd = this.#endsAt;
   }
 
   /** Call at least once a second. */
@@ -93,12 +90,17 @@ export class Reordering {
   ): HopException<NodeId> | undefined {
     if (this.#exception === undefined) return undefined;
     const state = this.#previous === this.#selfId ? 'answering' : stateOf(this.#previous);
-    if (state === 'silent') {
-      this.#latestEnd = this.#beganAt + LONGEST_EXCEPTION_MS;
-      this.#endsAt = Math.max(this.#endsAt, Math.min(now + AFTER_PAUSE_MS, this.#latestEnd));
+    const latestEnd = this.#beganAt + LONGEST_EXCEPTION_MS;
+    if (state === 'silent')
+      this.#endsAt = Math.max(this.#endsAt, Math.min(now + AFTER_PAUSE_MS, latestEnd));
+    if (now >= this.#endsAt || state === 'skipped') {
+      this.#exception = undefined;
+      return undefined;
     }
-    if (now >= this.#endsAt || state === 'skipped') this.#exception = undefined;
-    return this.#exception && { ...this.#exception, until: this.#latestEnd };
+    // During a silence, the kernel is given the latest end, so that a late round leaves no gap. A
+    // detour always has that end: it loses no packet, and must outlast a pause of this host.
+    const mayBeExtended = state === 'silent' || this.#exception.to !== null;
+    return { ...this.#exception, until: mayBeExtended ? latestEnd : this.#endsAt };
   }
 
   /** The exception of a host that is not the new holder. */

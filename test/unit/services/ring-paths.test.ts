@@ -240,29 +240,34 @@ test('an exception ends when the previous holder is gone, although its silence g
   assert.equal(lasted.at(-1), 5);
 });
 
-test('if the agent stops, the kernel ends an exception when the agent would have at the latest', () => {
+test('if the agent stops, the kernel ends a drop when the agent would have', () => {
   const facts = { selfId: 'n2', isOwnerLost: false, hasAdopted: false, unrecordedAt: -1 };
   const position = defined(ringOf({ ...facts, owner: 'n2', formers: ids.toReversed() }), 'a ring');
   const macs = new Map(ids.map((id) => [id, id]));
-  for (const state of ['answering', 'silent'] as const) {
+  const stopsAt = 1_000;
+  for (const silentUntil of [0, 600, Infinity]) {
     const reordering = new Reordering('n2');
     reordering.follow(position, plainMove, 0);
-    const hopsAt = (now: number): NextHops =>
-      defined(
-        nextHopsOf(
-          position,
-          macs,
-          reordering.exceptionAt(now, () => state),
-        ),
-        'next hops',
-      );
-    const lastWritten = hopsAt(0);
-    const sender = defined(lastWritten.exception?.from, 'an exception for a sender').host;
-    for (let now = 0; now < 10_000; now += 100) {
+    const hopsAt = (now: number): NextHops => {
+      const due = reordering.exceptionAt(now, () => (now < silentUntil ? 'silent' : 'answering'));
+      return defined(nextHopsOf(position, macs, due), 'next hops');
+    };
+    const sender = defined(hopsAt(0).exception?.from, 'an exception for a sender').host;
+    const lastWritten = hopsAt(stopsAt);
+    for (let now = stopsAt; now < 10_000; now += 100) {
       const expected = chosenHop(hopsAt(now), 1, sender);
-      assert.equal(chosenHop(lastWritten, 1, sender, now), expected, `${state} at ${now} ms`);
+      const situation = `at ${now} ms, after a silence of ${silentUntil} ms`;
+      assert.equal(chosenHop(lastWritten, 1, sender, now), expected, situation);
     }
   }
+});
+
+test('a previous holder that resumes from a pause sends its queued packets on the detour', () => {
+  const formers = ['n3', 'n2', 'n1'];
+  const before = { owner: 'n3', formers: formers.slice(1) };
+  const hops = defined(hopsAfter([before, { owner: 'n2', formers }], 'n3'), 'next hops');
+  assert.equal(hops.next, 'n1');
+  assert.equal(chosenHop(hops, 0, 'client', 5_000), 'n2');
 });
 
 test('a packet that comes back is not passed to a host whose agent has stopped', async () => {
