@@ -404,7 +404,19 @@ export class ConnectionHandover {
     // The next hop may send packets back because it has abandoned the second hop, which is dead or
     // still booting. Their clients then need the reset.
     const isSecondUp = second !== undefined && table?.mayBeRunning(second) === true;
-    return nextHopsOf({ others, second: isSecondUp ? second : undefined }, macs, exception);
+    const hasSecond = isSecondUp && !this.#hasAbandonedBetween(address, others[0], second);
+    return nextHopsOf({ others, second: hasSecond ? second : undefined }, macs, exception);
+  }
+
+  /**
+   * Whether this host has abandoned a former owner that the log has between two others. `from` may
+   * have joined the ring later, and then still passes packets to that former owner.
+   */
+  #hasAbandonedBetween(address: string, from: NodeId | undefined, to: NodeId): boolean {
+    const recorded = this.#state.services?.formerOwners?.get(address) ?? [];
+    const indexOf = (id: NodeId | undefined): number => recorded.findIndex((it) => it.id === id);
+    const between = recorded.slice(indexOf(from) + 1, Math.max(0, indexOf(to)));
+    return between.some((it) => this.#stateOf(it) === 'abandoned');
   }
 
   /** If not, an exception could lead a packet to the holder and from there past a host. */

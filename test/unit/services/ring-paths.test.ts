@@ -11,7 +11,7 @@ import { nextHopsOf, ROUTER_LAG_MS, ringOf } from '../../../src/services/holder/
 import type { NextHops } from '../../../src/vip/responder.ts';
 import { chosenHop } from '../../conformance/fake-responder.ts';
 import type { SegmentHost } from './segment.ts';
-import { begin, vip } from './silent-host.ts';
+import { begin, GRANT_MS, vip } from './silent-host.ts';
 
 type HopsOf = (mac: string) => NextHops | null | undefined;
 
@@ -291,6 +291,35 @@ test('a packet that comes back is not passed to a host whose agent has stopped',
   first.isPlugged = true;
   await segment.run(SETTLED_MS);
   assert.deepEqual(hops(), { next: third.mac }, 'while the host boots');
+});
+
+test('a detour does not lead past a host that only the new holder has abandoned', async () => {
+  const { segment, cluster, first, second } = await begin({ hasOneOwner: true });
+  const [third, fourth] = [
+    defined(cluster.hosts[2], 'a host'),
+    defined(cluster.hosts[3], 'a host'),
+  ];
+  const moveTo = async (host: SegmentHost): Promise<void> => {
+    cluster.move(vip, host);
+    await segment.run(SETTLED_MS);
+  };
+  await moveTo(second);
+  await moveTo(third);
+  third.isPlugged = false;
+  await segment.run(GRANT_MS);
+  cluster.failOver(third);
+  await segment.run(9_000);
+  const heir = defined(
+    [first, second].find((it) => segment.holders(vip).includes(it)),
+    'an heir',
+  );
+  third.isPlugged = true;
+  await segment.run(SETTLED_MS);
+  await moveTo(fourth);
+  cluster.move(vip, heir);
+  await segment.run(500);
+  const hosts = [first, second, third, fourth].map(({ mac }) => mac);
+  assertVisits(pathFrom(fourth.mac, hopsAmong(cluster.hosts)), hosts, 'from the previous holder');
 });
 
 test('a packet is not led to a returned owner that cannot reach the last host', async () => {
