@@ -21,7 +21,7 @@ before(async () => {
 after(() => lab?.close());
 
 /** These pages have no typed commands, and have their own tests. */
-const automated = ['ansible.md', 'cluster-api.md', 'talos.md'];
+const automated = ['ansible.md', 'cluster-api.md', 'gitops.md', 'talos.md'];
 const extraPorts: Readonly<Record<string, number[]>> = {
   'k0s.md': [8132, 9443],
   'rke2.md': [9345],
