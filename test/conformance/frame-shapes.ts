@@ -43,7 +43,7 @@ export function padded(frame: Buffer): Buffer {
   return Buffer.concat([frame, Buffer.alloc(Math.max(0, MIN_FRAME_BYTES - frame.length), 0xa5)]);
 }
 
-/** Adds options that mean nothing: to the IPv4 header, or in two IPv6 extension headers. */
+/** Adds options that mean nothing: to the IPv4 header, or in IPv6 extension headers. */
 export function withOptions(frame: Buffer): Buffer {
   if (familyOf(frame) === null) return frame;
   const [ethernet, ip, payload] = partsOf(frame);
@@ -53,11 +53,22 @@ export function withOptions(frame: Buffer): Buffer {
   }
   // Multicast listener reports have a hop-by-hop header already, and no packet may have two.
   if (ip[6] === Protocol.hopByHop) return frame;
-  const hopByHop = Buffer.of(Protocol.destination, 0, 1, 4, 0, 0, 0, 0);
-  // An option of an experimental type (RFC 4727), which a host skips.
-  const destination = Buffer.of(ip.readUInt8(6), 1, 0x1e, 12, ...Buffer.alloc(12));
+  const next = ip.readUInt8(6);
   ip.writeUInt8(Protocol.hopByHop, 6);
-  return joined(ethernet, ip, Buffer.concat([hopByHop, destination, payload]));
+  // While conntrack is in use, Linux 5.10 and 6.1 drop a reassembled packet that had destination
+  // options before its fragment header, also for a plain socket. So a fragment gets none.
+  if (next === Protocol.fragment) {
+    return joined(ethernet, ip, Buffer.concat([hopByHopBefore(next), payload]));
+  }
+  // An option of an experimental type (RFC 4727), which a host skips.
+  const destination = Buffer.of(next, 1, 0x1e, 12, ...Buffer.alloc(12));
+  const headers = [hopByHopBefore(Protocol.destination), destination];
+  return joined(ethernet, ip, Buffer.concat([...headers, payload]));
+}
+
+/** A hop-by-hop header that holds only padding. */
+function hopByHopBefore(nextHeader: number): Buffer {
+  return Buffer.of(nextHeader, 0, 1, 4, 0, 0, 0, 0);
 }
 
 /**
