@@ -31,8 +31,9 @@ export interface Shape {
 }
 
 const AF_PACKET = 17;
-/** SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC */
-const SOCKET_TYPE = 3 | 0x800 | 0x80000;
+/** SOCK_RAW | SOCK_CLOEXEC */
+const SOCKET_TYPE = 3 | 0x80000;
+const SOCK_NONBLOCK = 0x800;
 const ETH_P_ALL = 3;
 const [SOL_SOCKET, SO_RCVBUFFORCE] = [1, 33];
 const [SOL_PACKET, PACKET_TX_RING, PACKET_VNET_HDR, PACKET_IGNORE_OUTGOING] = [263, 13, 15, 23];
@@ -47,8 +48,8 @@ const TP_STATUS_SEND_REQUEST = 1;
 
 const mmap = koffi.load(null).func('void *mmap(void *, size_t, int, int, int, long)');
 
-function packetSocket(link: string, protocol: number): number {
-  const fd = check(socket(AF_PACKET, SOCKET_TYPE, 0), 'open a packet socket');
+function packetSocket(link: string, protocol: number, flags = 0): number {
+  const fd = check(socket(AF_PACKET, SOCKET_TYPE | flags, 0), 'open a packet socket');
   const address = Buffer.alloc(20);
   address.writeUInt16LE(AF_PACKET, 0);
   address.writeUInt16BE(protocol, 2);
@@ -81,10 +82,12 @@ class Port {
   readonly #buffer = Buffer.alloc(2 ** 17);
 
   constructor(link: string) {
-    this.#fd = packetSocket(link, ETH_P_ALL);
+    this.#fd = packetSocket(link, ETH_P_ALL, SOCK_NONBLOCK);
     setOption(this.#fd, SOL_SOCKET, SO_RCVBUFFORCE, u32(2 ** 24));
     setOption(this.#fd, SOL_PACKET, PACKET_IGNORE_OUTGOING, u32(1));
     setOption(this.#fd, SOL_PACKET, PACKET_VNET_HDR, u32(1));
+    // The slot is in use until the host has received the frame, which the kernel may leave to
+    // ksoftirqd. This socket blocks, so that a send returns only once the slot is free again.
     this.#ringFd = packetSocket(link, 0);
     const oneSlot = Buffer.concat([PAGE_BYTES, 1, PAGE_BYTES, 1].map((value) => u32(value)));
     setOption(this.#ringFd, SOL_PACKET, PACKET_TX_RING, oneSlot);
